@@ -109,11 +109,13 @@ class Component:
         if name is None:
             refuse_unknown_message(lane, request, message)
         elif name in self._async_handlers:
-            self.spawn(_reply_later(getattr(self, name), lane, request, message))
+            self.spawn(_await_handler_and_reply(getattr(self, name), lane, request, message))
         elif (answer := getattr(self, name)(lane, request, message)) is not None:
             lane.reply(request, answer)
 
 
-async def _reply_later(handler: Callable[..., Awaitable[Answer]], lane: Lane, request: int, message: Message) -> None:
+async def _await_handler_and_reply(
+    handler: Callable[..., Awaitable[Answer]], lane: Lane, request: int, message: Message
+) -> None:
     if (answer := await handler(lane, request, message)) is not None:
         lane.reply(request, answer)

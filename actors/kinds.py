@@ -95,7 +95,7 @@ _ROWS = (
     Kind("node", ".node.actor:NodeShell", EACH_NODE, VITAL),
     Kind("worker", ".tree.worker:WorkerShell", POOL, BY_NODE, logger="logeion.actors.tree.worker"),
     Kind("tiering", ".tiering.actor:TieringShell", WHILE_NEEDED, EXTRA,
-         preloaded=False, optional=True, needed=lambda image: image.uses_store),
+         preloaded=False, optional=True, needed=lambda image: image.uses_remote_storage),
     Kind("gateway", ".gateway.actor:GatewayShell", EACH_NODE, VITAL),
     Kind("registry", ".registry.actor:RegistryShell", EACH_NODE, VITAL, optional=True),
     Kind("mirror", ".mirror.actor:MirrorShell", WHILE_NEEDED, EXTRA,

@@ -186,7 +186,7 @@ def flood(cluster: Cluster) -> Figures:
 
 def figures(cluster: Cluster, browser: Browser, topics: int, groups: int, only_paints: bool) -> Figures:
     yield from () if only_paints else kills(cluster, browser)
-    get_background_loop().run(fill(cluster.bootstrap, topics), 600)
+    get_background_loop().run_and_wait(fill(cluster.bootstrap, topics), 600)
     cluster.wait_healthy()
     yield from () if only_paints else scrapes(cluster)
     commit(cluster.bootstrap, ((f"group-{number}", f"topic-{number % topics}", 0) for number in range(groups)))

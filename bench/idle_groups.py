@@ -32,7 +32,7 @@ from logeion.log.cleaner.compacted_batch import rebuild_batch
 from logeion.log.steps import finish
 from logeion.wire import apis
 from logeion.wire.batch import HEADER_SIZE, read_header
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from tests.harness.broker import Broker
 from tests.harness.group_offsets import commit
 from tests.harness.hosts.memory_limit import memory_limit
@@ -75,7 +75,7 @@ def group_batches(number: int, topic_id: str, days: float) -> Iterator[bytes]:
 
 def marker_batches(number: int) -> Iterable[bytes]:
     """Markers as compaction leaves them: without their records, and with a delete horizon."""
-    marker = build_marker(7, 0, commit=True, coordinator_epoch=0, timestamp=days_ago(0))
+    marker = build_txn_marker_batch(7, 0, commit=True, coordinator_epoch=0, timestamp=days_ago(0))
     return repeat(
         finish(rebuild_batch(b"\1", days_ago(-1), read_header(marker), memoryview(marker)[HEADER_SIZE:])), number
     )

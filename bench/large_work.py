@@ -70,7 +70,7 @@ def work(cluster: Cluster, client: RawClient, batches: dict[str, bytes], keys: i
     def await_compaction(topic: str) -> None:
         path = cluster.folder_of(1, f"{topic}-0") / names.CLEANER
         end = client.end_offset(topic, 0) - 1
-        until(lambda: path.exists() and checkpoints.decode_offset(path.read_bytes()) >= end, WITHIN_S, topic)
+        until(lambda: path.exists() and checkpoints.decode_offset_checkpoint(path.read_bytes()) >= end, WITHIN_S, topic)
 
     client.create_topic("checked", PARTITIONS, COMPACT)
     client.create_topic("forced", 1, {"compression.type": "gzip"})

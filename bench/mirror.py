@@ -25,7 +25,7 @@ from bench.harness import results
 from bench.harness.processes import Meter, tree
 from bench.harness.rounds import Figures, Rounds, finish, parser_for
 from bench.harness.systems import SYSTEMS, warm_volume
-from logeion.launcher import spawn
+from logeion.launcher import spawn_logged_process
 from logeion.wire.mirrors import MirrorDefinition, Source
 from tests.harness import peers
 from tests.harness.polling import until
@@ -86,7 +86,7 @@ def mirror_maker(folder: Path, source: str, target: str) -> Iterator[Tool]:
     # The heap of connect-mirror-maker.sh.
     jvm, libs = [*peers.KAFKA_JVM, "-Xms256M", "-Xmx2G"], (peers.KAFKA_LIBS, peers.MIRROR_LIBS)
     command = peers.java("org.apache.kafka.connect.mirror.MirrorMaker", str(properties), jvm=jvm, libs=libs)
-    process = spawn(command, folder / "mirror.log", start_new_session=True)
+    process = spawn_logged_process(command, folder / "mirror.log", start_new_session=True)
     try:
         send = process.send_signal
         yield Tool(process.pid, f"old.{TOPIC}", partial(send, signal.SIGSTOP), partial(send, signal.SIGCONT))

@@ -27,7 +27,7 @@ from threading import Event
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from bench.harness import report
-from logeion.host import end_with_parent
+from logeion.host import signal_on_parent_exit
 from tests.harness.cluster import Cluster
 from tests.harness.histories import create_topic
 
@@ -153,7 +153,7 @@ def replace_node(cluster: Cluster) -> float | None:
 def busy_loop(core: int) -> subprocess.Popen[bytes]:
     """Each loop has a session of its own, as each node has: Linux shares a core between sessions first."""
     command = [sys.executable, "-ISc", "while True: pass"]
-    loop = subprocess.Popen(command, start_new_session=True, preexec_fn=end_with_parent)
+    loop = subprocess.Popen(command, start_new_session=True, preexec_fn=signal_on_parent_exit)
     os.sched_setaffinity(loop.pid, {core})
     return loop
 

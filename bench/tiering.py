@@ -20,7 +20,7 @@ import logeion
 from bench.harness import results
 from bench.harness.processes import pss_bytes
 from bench.harness.rounds import Figures, Rounds, finish, in_turn, parser_for
-from logeion.cli.kit.common import run_client
+from logeion.cli.kit.common import run_with_cluster_client
 from logeion.client.admin.operations import Operations
 from logeion.log.reading.lookup import EARLIEST_LOCAL
 from logeion.tiering.names import CHUNK
@@ -72,7 +72,9 @@ def in_sync_s(cluster: Cluster, leader: int) -> float:
     for node in sorted(set(cluster.nodes) - {leader}):
         replicas.append(node)
         began = time.monotonic()
-        refusals = run_client(cluster.bootstrap, WAIT_S, lambda to: Operations(to).reassign_partitions(plan))
+        refusals = run_with_cluster_client(
+            cluster.bootstrap, WAIT_S, lambda to: Operations(to).reassign_partitions(plan)
+        )
         assert not any(refusals.values()), refusals
         until(lambda: len(cluster.isr(KEY)) == len(replicas), WAIT_S, "a new replica")
         times.append(time.monotonic() - began)

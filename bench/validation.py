@@ -23,7 +23,7 @@ from bench.harness import report
 from bench.large_work import BODY, LIMITS, WAIT_MS, WITHIN_S
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
-from logeion.schemas import parse
+from logeion.schemas import parse_schema
 from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire.batch import pack_batch, read_header
 from logeion.wire.compression import GZIP, ZSTD, compress
@@ -87,7 +87,7 @@ def costs(node: Node, batches: int) -> Iterator[list[Any]]:
     cases += [(f"the payload, {format}", BY_PAYLOAD, format) for format in TYPES]
     for number, (name, configs, format) in enumerate(cases):
         topic, schema = f"cost-{number}", order_schema(format)
-        value = node.topic(topic, configs, format, schema) + parse(format, schema).encode(ORDER)
+        value = node.topic(topic, configs, format, schema) + parse_schema(format, schema).encode(ORDER)
         batch = batch_of([value] * RECORDS_EACH)
         node.client.produce_many(topic, 1, batch, 20)
         began, used = time.monotonic(), node.cpu_s()

@@ -14,7 +14,7 @@ from logeion.wire.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Pe
 from logeion.wire.errors import ConfigError
 
 from .arguments import coerce_argument, coerce_fields
-from .topics import name_of
+from .topics import topic_name_of
 
 
 class Acl(msgspec.Struct, frozen=True, order=True):
@@ -38,7 +38,7 @@ class Acl(msgspec.Struct, frozen=True, order=True):
 
     def __post_init__(self) -> None:
         put = msgspec.structs.force_setattr
-        put(self, "name", name_of(self.name))
+        put(self, "name", topic_name_of(self.name))
         for field, value in coerce_fields("an Acl", self).items():
             put(self, field, value)
         resource = _parse_enum(ResourceType, self.resource)
@@ -119,7 +119,7 @@ def build_describe_request(selection: AclFilter) -> apis.DescribeAclsRequest:
     hints = get_type_hints(AclFilter)
     given: dict[str, Any] = dict(selection)
     if "name" in given:
-        given["name"] = name_of(given["name"])
+        given["name"] = topic_name_of(given["name"])
     selection = cast(AclFilter, {field: coerce_argument(field, given[field], hints[field]) for field in given})
 
     def enum_code_or_any(kind: type[IntEnum], text: str | None) -> int:

@@ -11,7 +11,7 @@ from typing import Any
 from logeion.wire import records as wire
 from logeion.wire.batch import CONTROL, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError
-from logeion.wire.markers import skip_markers
+from logeion.wire.markers import skip_to_last_marker
 from logeion.wire.records import decode_batch_records, decode_next_records, decompress_batch_body
 
 RECORDS_BYTES_MAX = 256 * 1024 * 1024
@@ -69,7 +69,7 @@ class Deferred:
         self.count += header.count
         self.end = header.next_offset
 
-    def decode(self, records: deque[Any], most: int) -> None:
+    def decode_into(self, records: deque[Any], most: int) -> None:
         """Appends up to ``most`` records, or sets ``error``."""
         index, done = self._index, self._done
         header, body = self._batches[index]
@@ -106,14 +106,14 @@ class Answer:
         # The batch that is partly decoded: its header and body, the next record's byte, and how many records are left.
         self._open: tuple[BatchHeader, bytes, int, int] | None = None
 
-    def decode(self, records: list[Any], piece: Piece, form: wire.Form, deferred: Deferred | None = None) -> None:
+    def decode_into(self, records: list[Any], piece: Piece, form: wire.Form, deferred: Deferred | None = None) -> None:
         """Appends the next records that a consumer sees. Raises CorruptMessageError, OversizedError.
 
         Markers and aborted batches right behind the records are passed too, so that a commit can include them.
         With ``deferred``, the batches go there instead, except one that begins before ``start``.
         """
         view, aborted, end = self._view, self._aborted, len(self._view)
-        prepare_decoder(end)
+        load_compiled_decoder_if_large(end)
         while (begin := self._at) < end:
             if self._open is not None:
                 header, body, at, left = self._open
@@ -127,7 +127,7 @@ class Answer:
                     verify_crc(batch, header)
                     body, left = decompress_batch_body(batch, header, RECORDS_BYTES_MAX), header.count
                     piece.size -= len(body)
-                elif aborted is None and (last_marker := skip_markers(view, begin)) > begin:
+                elif aborted is None and (last_marker := skip_to_last_marker(view, begin)) > begin:
                     self._at = last_marker
                     continue
             if deferred is not None and left and not at and header.base_offset >= self.start:
@@ -146,17 +146,17 @@ class Answer:
         self.is_done = True
 
 
-def prepare_decoder(size: int) -> None:
+def load_compiled_decoder_if_large(size: int) -> None:
     """Call this before ``size`` bytes are decoded. A program that reads little never looks for compiled code."""
     if size >= COMPILED_FROM_BYTES and _first_load.acquire(blocking=False):
-        _load_decoder()
+        _load_compiled_decoder()
 
 
-def _load_decoder() -> None:
+def _load_compiled_decoder() -> None:
     from logeion import builds
 
     if (compiled := builds.load_decoder()) is not None:
-        wire.use_decoder(compiled.decode)
+        wire.install_compiled_decoder(compiled.decode)
 
 
 class Aborted:

@@ -45,7 +45,7 @@ _WORDS: dict[object, str] = {NoneType: "None", bool: "True or False", int: "a wh
 _WRONG = object()
 
 
-def checks_arguments(target: F) -> F:
+def with_argument_checks(target: F) -> F:
     """Makes a function pass each argument through ``coerce_argument``, but for ``**settings`` and ``cluster``.
 
     The first has its own check. The second is the connection, which the client passes itself.

@@ -50,7 +50,11 @@ class Totals(NamedTuple):
 
 
 def _read_metric_totals(now: float) -> Totals:
-    consumed, sent, timed = telemetry.CONSUMED.read(), telemetry.SENT.read(), telemetry.HANDLER_TIME.read()
+    consumed, sent, timed = (
+        telemetry.CONSUMED.read_samples(),
+        telemetry.SENT.read_samples(),
+        telemetry.HANDLER_TIME.read_samples(),
+    )
     unsent = sum(count for (_, error), count in sent.items() if error)
     return Totals(
         at=now,
@@ -58,8 +62,8 @@ def _read_metric_totals(now: float) -> Totals:
         sent=sum(sent.values()) - unsent,
         handled=sum(count for (group, _), count in consumed.items() if (group,) in timed),
         handler_s=sum(timed.values()),
-        failed=sum(telemetry.FAILED.read().values()) + unsent,
-        late=sum(telemetry.LATE.read().values()),
+        failed=sum(telemetry.FAILED.read_samples().values()) + unsent,
+        late=sum(telemetry.LATE.read_samples().values()),
     )
 
 
@@ -89,8 +93,8 @@ class Reporter:
         if not last and now > first.at:
             figures["in_per_s"] = (totals.consumed - first.consumed) / (now - first.at)
             figures["out_per_s"] = (totals.sent - first.sent) / (now - first.at)
-            figures["restoring"] = int(sum(telemetry.RESTORE_LEFT.read().values()))
-            if lags := telemetry.LAG.read():
+            figures["restoring"] = int(sum(telemetry.RESTORE_LEFT.read_samples().values()))
+            if lags := telemetry.LAG.read_samples():
                 figures["lag"] = int(sum(lags.values()))
             if totals.handled > first.handled:
                 figures["handler_ms"] = 1000 * (totals.handler_s - first.handler_s) / (totals.handled - first.handled)

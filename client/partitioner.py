@@ -16,7 +16,7 @@ _MASK = 0xFFFFFFFF
 
 
 @lru_cache(maxsize=65536)
-def _hash_in_python(data: bytes, seed: int) -> int:
+def _murmur2_in_python(data: bytes, seed: int) -> int:
     size = len(data)
     value = seed ^ size
     words = size >> 2
@@ -32,16 +32,16 @@ def _hash_in_python(data: bytes, seed: int) -> int:
     return value ^ value >> 15
 
 
-def _fastest_hash() -> Callable[[bytes, int], int]:
+def _load_fastest_murmur2() -> Callable[[bytes, int], int]:
     """setup.cfg asks for the library only on common platforms, because it needs Rust where it has no wheel."""
     try:
         from murmurhash2 import murmurhash2
     except ImportError:
-        return _hash_in_python
+        return _murmur2_in_python
     return murmurhash2
 
 
-_hash = _fastest_hash()
+_hash = _load_fastest_murmur2()
 
 
 def murmur2(data: bytes) -> int:
@@ -74,7 +74,7 @@ class Sticky:
         self._begin = begin
         self.current: dict[str, int] = {}  # by topic
 
-    def partition(self, topic: str, partitions: int) -> int:
+    def current_partition(self, topic: str, partitions: int) -> int:
         """The partition for the next record without a key."""
         current = self.current.get(topic)
         if current is None or current >= partitions:

@@ -43,13 +43,13 @@ class Permission(NamedTuple):
         return f"logeion acl allow USER {operation} {flag if self.resource == 'cluster' else named}"
 
 
-def get_permission(error: BaseException | None) -> Permission | None:
+def required_permission_of(error: BaseException | None) -> Permission | None:
     """The permission that was added to this error."""
     permission: Permission | None = getattr(error, _NOTE, (None,))[0]
     return permission
 
 
-def add_permission(error: KafkaError, permission: Permission) -> KafkaError:
+def error_with_required_permission(error: KafkaError, permission: Permission) -> KafkaError:
     """A copy of the error that names this permission, and no earlier one."""
     first = getattr(error, _NOTE, (None, str(error)))[1]
     text = first.removesuffix(str(type(error)())).rstrip(":. ")
@@ -76,17 +76,19 @@ def add_missing_permission(
 
     Only DESCRIBE is replaced later. A look-up is refused first, but the user needs the permission for the whole task.
     """
-    resource, earlier = _RESOURCES.get(error.code), get_permission(error)
+    resource, earlier = _RESOURCES.get(error.code), required_permission_of(error)
     if resource is None or (earlier and earlier.operation != "DESCRIBE"):
         return error
     if earlier:
-        return add_permission(error, earlier._replace(operation=operation))
+        return error_with_required_permission(error, earlier._replace(operation=operation))
     given = {"topic": topic, "group": group, "transactional id": transactional_id}.get(resource) or ()
-    return add_permission(error, Permission(operation, resource, (given,) if isinstance(given, str) else given))
+    return error_with_required_permission(
+        error, Permission(operation, resource, (given,) if isinstance(given, str) else given)
+    )
 
 
 @contextlib.contextmanager
-def needs_permission(operation: Operation, *, topic: str = "", group: str = "") -> Iterator[None]:
+def name_permission_on_denial(operation: Operation, *, topic: str = "", group: str = "") -> Iterator[None]:
     """Applies ``add_missing_permission`` to an error of the block."""
     try:
         yield

@@ -11,7 +11,7 @@ import msgspec
 from logeion.wire.batch import CONTROL, HEADER_SIZE, read_header
 from logeion.wire.errors import CorruptMessageError, LogeionError
 from logeion.wire.fields import ZERO_UUID
-from logeion.wire.markers import skip_markers
+from logeion.wire.markers import skip_to_last_marker
 from logeion.wire.records import RAW, Form
 
 from .answers import DEFERRED_RECORDS_MAX, DEFERRED_RECORDS_MIN, Answer, Deferred, Piece
@@ -110,7 +110,7 @@ class Position:
         self.moving: bool = False  # a new Position replaces it once its records are finished
 
     @property
-    def finished(self) -> bool:
+    def has_reached_stop_offset(self) -> bool:
         """Whether everything before ``stop_at`` was handed out."""
         return self.stop_at is not None and self.next_record >= self.stop_at
 
@@ -124,7 +124,7 @@ class Position:
     def inherit_state(self, before: Position) -> None:
         """Takes over the state of ``before``, whose records this position reads again."""
         self.progress, self.epochs, self.topic_id = before.progress, list(before.epochs), before.topic_id
-        self.progress.drop_fetched()
+        self.progress.forget_undelivered_records()
 
     def epoch_before(self, offset: int) -> int:
         """The leader epoch of the last record before this offset; -1 if unknown."""
@@ -167,7 +167,11 @@ class Position:
         while size - (at := end) >= HEADER_SIZE:
             header = read_header(records, at)
             # A compacted topic keeps the markers of a whole day, with no records between them.
-            if header.attributes & CONTROL and at > last_marker and (last_marker := skip_markers(records, at)) > at:
+            if (
+                header.attributes & CONTROL
+                and at > last_marker
+                and (last_marker := skip_to_last_marker(records, at)) > at
+            ):
                 last = read_header(records, last_marker)
                 if last.leader_epoch == header.leader_epoch == epoch:
                     surplus -= (last_marker - at) // header.size * (DEFERRED_RECORDS_MIN - 1)
@@ -206,7 +210,7 @@ class Position:
         records: list[Any] = []
         deferred = Deferred(form) if defers and answer.can_defer else None
         try:
-            answer.decode(records, piece, form, deferred)
+            answer.decode_into(records, piece, form, deferred)
         except LogeionError as error:
             self.stop_at_decode_error(error)
             freed = self.buffered

@@ -7,7 +7,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from logeion.profile_files import ADDRESS_KEYS, ADMIN_TOKEN, TOKEN_FILE, ProfileError, expand_user_path, read
+from logeion.profile_files import (
+    ADDRESS_KEYS,
+    ADMIN_TOKEN,
+    TOKEN_FILE,
+    ProfileError,
+    expand_user_path,
+    read_profile_properties,
+)
 from logeion.wire.errors import ConfigError
 
 from .kafka_names import translate_settings
@@ -24,15 +31,15 @@ def merge_with_profile(settings: Mapping[str, Any]) -> dict[str, Any]:
         raise ConfigError(f"profile={given!r}: give the name of a profile, or the path of its file")
     source = given if isinstance(given, str) else os.path.join(os.curdir, os.path.expanduser(given))
     try:
-        properties = read(source)
+        properties = read_profile_properties(source)
         if "bootstrap_servers" not in own:
-            check_address(source, properties, "give the brokers as an argument")
+            check_bootstrap_setting(source, properties, "give the brokers as an argument")
         return connection_settings(source, properties) | own
     except ProfileError as error:
         raise ConfigError(str(error)) from None
 
 
-def check_address(source: str, properties: Mapping[str, str], alternative: str) -> None:
+def check_bootstrap_setting(source: str, properties: Mapping[str, str], alternative: str) -> None:
     """Raises ProfileError if the profile has two addresses, or means one that is not read."""
     given = {key: value for key, value in properties.items() if to_dotted_key(key) in ADDRESS_KEYS}
     if len(set(given.values())) > 1:

@@ -64,7 +64,7 @@ class ReadProgress:
         self._reached = self.committable_offset
         self._fetched = (self._fetched[0] if records_end is None else records_end, end)
 
-    def drop_fetched(self) -> None:
+    def forget_undelivered_records(self) -> None:
         """Notes that the records which the program has not got will be fetched again."""
         self.on_batches_fetched(max(self.handed, self.gathered), -1)
 

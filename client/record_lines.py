@@ -60,19 +60,20 @@ def format_json_line(topic: str, partition: int, record: Record | Decoded) -> st
     for name, content in (("key", record.key), ("value", record.value)):
         if content is not None and name in decoded:
             exact[name + "_schema_id"], text = decoded[name]
-            shown[name], exact[name + "_base64"] = json.loads(text), _base64(content)
+            shown[name], exact[name + "_base64"] = json.loads(text), _encode_base64(content)
         elif content is not None:
             try:
                 shown[name] = content.decode()
             except UnicodeDecodeError:
                 shown[name] = decode_text(content)
-                exact[name + "_base64"] = _base64(content)
+                exact[name + "_base64"] = _encode_base64(content)
     if record.headers:
         headers = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
         shown["headers"] = [[decode_text(name), decode_text(content)] for name, content in headers]
-        if not all(_is_text(name) and (content is None or _is_text(content)) for name, content in headers):
+        if not all(_is_valid_utf8(name) and (content is None or _is_valid_utf8(content)) for name, content in headers):
             exact["headers_base64"] = [
-                [_base64(name), None if content is None else _base64(content)] for name, content in headers
+                [_encode_base64(name), None if content is None else _encode_base64(content)]
+                for name, content in headers
             ]
     return _encode(shown | exact if exact else shown)
 
@@ -95,7 +96,7 @@ def decode_text(content: bytes | None) -> str | None:
     return "".join(codecs.iterdecode(slices, "utf-8", "backslashreplace"))
 
 
-def _is_text(content: bytes) -> bool:
+def _is_valid_utf8(content: bytes) -> bool:
     try:
         content.decode()
     except UnicodeDecodeError:
@@ -103,5 +104,5 @@ def _is_text(content: bytes) -> bool:
     return True
 
 
-def _base64(content: bytes) -> str:
+def _encode_base64(content: bytes) -> str:
     return b64encode(content).decode("ascii")

@@ -91,7 +91,7 @@ class TlsFiles:
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self._settings = {name: value for name, value in settings.items() if name.startswith("ssl_")}
-        self._context = tls_context(settings)
+        self._context = build_tls_context(settings)
         # The program may change its working directory.
         paths = {name: Path(expand_home(settings[name])).absolute() for name in _FILES if settings.get(name)}
         self._settings.update(paths)
@@ -104,7 +104,7 @@ class TlsFiles:
         if stamps and stamps != self._stamps:
             self._stamps = stamps
             try:
-                self._context = tls_context(self._settings)
+                self._context = build_tls_context(self._settings)
             except ConfigError as error:
                 log.warning("the earlier TLS files stay in use: %s", error)
         return self._context
@@ -128,7 +128,7 @@ class Security:
     login: Login | None = None
 
     @property
-    def tls(self) -> ssl.SSLContext | None:
+    def current_tls_context(self) -> ssl.SSLContext | None:
         """The TLS context for the next connection."""
         return self.context.current_context() if isinstance(self.context, TlsFiles) else self.context
 
@@ -171,7 +171,7 @@ def _login_from_settings(settings: Mapping[str, Any]) -> Login:
     return Login(mechanism, settings["sasl_plain_username"], settings["sasl_plain_password"])
 
 
-def tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
+def build_tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
     """The context that the ``ssl_*`` settings ask for. Reads the files that they name. Raises ConfigError."""
     context = new_ssl_context(dials=True)
     context.check_hostname = settings.get("ssl_check_hostname", True)

@@ -326,7 +326,7 @@ def _parse_property_value(name: str, text: str, declared: str) -> Any:
     return text
 
 
-def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+def to_cluster_arguments(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     """(bootstrap addresses, other arguments of ``Cluster``) from settings that are already validated."""
     bootstrap = settings["bootstrap_servers"] if "bootstrap_servers" in settings else instance.bootstrap()
     if not isinstance(bootstrap, str):

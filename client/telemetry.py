@@ -44,7 +44,7 @@ class Tracer(Protocol):
     def send(self, topic: str, headers: Headers) -> tuple[Span, Headers]:
         """The span of sending a record, and the record's headers with the context of that span."""
 
-    def add_context(self, headers: Headers) -> Headers:
+    def inject_trace_context(self, headers: Headers) -> Headers:
         """The headers with the current context, for a record that another process will send."""
 
     def process(self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0) -> Span:
@@ -82,7 +82,7 @@ class Counter:
                 labels = tuple("" if name in (GROUP, TOPIC) else label for name, label in named)
             self._totals[labels] = self._totals.get(labels, 0) + amount
 
-    def read(self) -> Samples:
+    def read_samples(self) -> Samples:
         """The totals now."""
         return self._totals.copy()
 
@@ -107,7 +107,7 @@ class Gauge:
         key = object()
         self._sources[key] = weakref.WeakMethod(source, lambda _: self._sources.pop(key, None))
 
-    def read(self) -> Samples:
+    def read_samples(self) -> Samples:
         """The values now. Of several with the same labels, the highest counts."""
         found: dict[Labels, float] = {}
         for reference in self._sources.copy().values():
@@ -130,7 +130,7 @@ RESTORED = Counter("logeion.streams.restored", "{message}", "Changelog records r
 RESTORE_LEFT = Gauge("logeion.streams.restore.left", "{message}", "Offsets left to restore.", GROUP, TOPIC, PARTITION)
 
 
-def error_type(error: BaseException | str | None) -> str:
+def error_type_label(error: BaseException | str | None) -> str:
     """The label ``ERROR``. An exception's message may hold a record's data, so it is left out."""
     return type(error).__qualname__ if isinstance(error, BaseException) else error or ""
 

@@ -22,10 +22,10 @@ import msgspec
 from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
-from .codecs import SchemaCodec, schema_codec
-from .codecs.exact import Coding, build_round_trip_encoder, check_unions
+from .codecs import SchemaCodec, create_schema_codec
+from .codecs.exact import Coding, build_round_trip_encoder, reject_crashing_unions
 from .codecs.hints import contains_pydantic_model, union_members
-from .codecs.models import model_coding
+from .codecs.models import build_pydantic_json_coders
 from .errors import ArgumentError, ClientError
 from .positions import TopicPartition
 
@@ -217,7 +217,7 @@ class Topic(Generic[K, V]):
     def _make_coders(self) -> None:
         key, value, codec = self._types
         self.schemas = {
-            part: schema_codec(kind, codec)
+            part: create_schema_codec(kind, codec)
             for part, kind in (("key", key), ("value", value))
             if codec not in ("json", "msgpack") and kind is not bytes and kind is not str
         }
@@ -303,7 +303,7 @@ def plain_decoders(topic: Topic[Any, Any]) -> tuple[Any, Any]:
     return key, value
 
 
-def name_of(topic: TopicName) -> str:
+def topic_name_of(topic: TopicName) -> str:
     """The name of a topic that is given as a ``Topic`` or as its name."""
     return topic.name if isinstance(topic, Topic) else topic
 
@@ -354,12 +354,12 @@ def _coding_for_type(kind: Any, codec: Codec, is_key: bool) -> Coding:
     if codec != "json" and hasattr(kind, "model_validate_json"):
         raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON or Avro, not {codec}")
     if codec == "msgpack" or not contains_pydantic_model(kind):
-        check_unions(kind)
+        reject_crashing_unions(kind)
     try:
         if codec == "msgpack":
             return Coding(msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(kind).decode, "msgpack")
         if contains_pydantic_model(kind):
-            return model_coding(kind, is_key=is_key)
+            return build_pydantic_json_coders(kind, is_key=is_key)
         return Coding(msgspec.json.Encoder().encode, msgspec.json.Decoder(kind).decode, "json")
     except (TypeError, RuntimeError) as cause:
         raise ConfigError(f"{'key' if is_key else 'value'}: {kind!r} cannot be encoded as {codec}: {cause}") from cause

@@ -34,7 +34,7 @@ def canonical_host(host: str) -> str:
     return host.lower().removesuffix(".")
 
 
-def is_host(text: str) -> bool:
+def is_valid_host(text: str) -> bool:
     """Whether this is a host's name or address, without a port."""
     name = canonical_host(text)
     return parse_ip(text) is not None or (len(name) <= _NAME_MAX and _NAME.fullmatch(name) is not None)

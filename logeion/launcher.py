@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from logeion.client import clock
-from logeion.host import descendants, running_pids
+from logeion.host import pids_with_descendants, running_pids
 
 PROGRAM = (sys.executable, "-m", "logeion")
 POLL_S = 0.003
@@ -36,12 +36,12 @@ class Launcher:
         self.program: Sequence[str] = PROGRAM
         self.process: subprocess.Popen[bytes] | None = None
 
-    def up_command(self, *flags: str) -> list[str]:
+    def build_up_command(self, *flags: str) -> list[str]:
         """The command line of ``logeion up``. The ports are free ones, unless the flags name others."""
         files = ["--data", str(self.data), "--ready-file", str(self.ready_file)]
         return [*self.program, "up", "--port", "0", "--admin-port", "0", *files, *flags]
 
-    def serve_command(self, config: Path, *flags: str) -> list[str]:
+    def build_serve_command(self, config: Path, *flags: str) -> list[str]:
         """The command line of ``logeion serve``."""
         return [*self.program, "serve", "--config", str(config), "--ready-file", str(self.ready_file), *flags]
 
@@ -49,7 +49,7 @@ class Launcher:
         """Starts the command, and does not wait. ``options`` are those of ``subprocess.Popen``."""
         self.folder.mkdir(parents=True, exist_ok=True)
         self.ready_file.unlink(missing_ok=True)
-        self.process = spawn(command, self.log, **options)
+        self.process = spawn_logged_process(command, self.log, **options)
 
     def await_ready(self, seconds: float) -> bool:
         """Waits until the nodes serve clients. Returns False if the command ends first, or after ``seconds``."""
@@ -61,7 +61,7 @@ class Launcher:
             time.sleep(POLL_S)
         return True
 
-    def listeners(self) -> list[str]:
+    def read_listener_addresses(self) -> list[str]:
         """``host:port`` of each Kafka listener."""
         return self.ready_file.read_text().split()
 
@@ -82,7 +82,7 @@ class Launcher:
         return tree
 
 
-def spawn(command: Sequence[str], log: Path, **options: Any) -> subprocess.Popen[bytes]:
+def spawn_logged_process(command: Sequence[str], log: Path, **options: Any) -> subprocess.Popen[bytes]:
     """A child process without input, which appends its output to the log. ``options`` may name other streams."""
     with log.open("ab") as output:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": subprocess.STDOUT}
@@ -110,4 +110,4 @@ def wait_or_kill(process: subprocess.Popen[bytes] | None, seconds: float, tree: 
 
 def _process_tree_pids(process: subprocess.Popen[bytes] | None) -> set[int]:
     """This process and all below it. They can only be found while it runs."""
-    return set() if process is None or process.poll() is not None else set(descendants([process.pid]))
+    return set() if process is None or process.poll() is not None else set(pids_with_descendants([process.pid]))

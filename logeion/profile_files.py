@@ -52,7 +52,7 @@ def profile_path(source: str) -> Path:
     return profiles_directory() / (source + SUFFIX) if is_profile_name(source) else expand_user_path(source)
 
 
-def read(source: str) -> dict[str, str]:
+def read_profile_properties(source: str) -> dict[str, str]:
     """The properties of the profile with this name, or in this file. Raises ProfileError."""
     import javaproperties
 

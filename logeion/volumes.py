@@ -18,6 +18,6 @@ def list_non_system_entries(folder: Path) -> list[Path]:
     return [entry for entry in folder.iterdir() if entry.name not in OF_THE_VOLUME]
 
 
-def read_log_dirs(environment: Mapping[str, str]) -> list[str]:
+def log_dirs_from_environment(environment: Mapping[str, str]) -> list[str]:
     """The data directories that Kafka's variables name."""
     return [path for name in LOG_DIR_VARIABLES for path in map(str.strip, environment.get(name, "").split(",")) if path]

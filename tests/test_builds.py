@@ -275,8 +275,8 @@ def test_what_a_host_lacks_is_named_and_it_gets_no_advice_to_compile(monkeypatch
     monkeypatch.setattr(builds, "NEWEST_PYTHON", sys.version_info[:2])
     monkeypatch.setattr(name, value)
     assert reason in support.why_cannot_compile()
-    assert support.build_hint("plain (nothing has been compiled)") == ""
-    assert support.build_hint("none (nothing has been compiled)") == "unset LOGEION_BUILD"
+    assert support.format_compile_advice("plain (nothing has been compiled)") == ""
+    assert support.format_compile_advice("none (nothing has been compiled)") == "unset LOGEION_BUILD"
 
 
 def test_a_client_decodes_a_large_answer_with_the_installed_build():
@@ -313,8 +313,12 @@ def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
 
 def test_only_a_build_that_is_plain_unasked_gets_advice(monkeypatch):
     monkeypatch.setattr(support, "why_cannot_compile", str)
-    assert "`logeion compile`" in support.build_hint("plain (nothing has been compiled)")
-    assert support.build_hint("compiled") == support.build_hint(str(builds.choose_build("plain"))) == ""
+    assert "`logeion compile`" in support.format_compile_advice("plain (nothing has been compiled)")
+    assert (
+        support.format_compile_advice("compiled")
+        == support.format_compile_advice(str(builds.choose_build("plain")))
+        == ""
+    )
 
 
 def test_an_unknown_build_is_refused(tmp_path, monkeypatch):

@@ -22,7 +22,7 @@ from ..lanes.stream import PEER_CLOSED, Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
 from ..runtime.shell import Shell
-from ..settings.group_settings import group_ranges
+from ..settings.group_settings import group_setting_ranges
 from ..storage import identity
 from . import machine, voters
 from .cluster_id import ClusterIdCheck, Seen
@@ -68,14 +68,16 @@ class ControllerShell(Shell):
     async def start(self) -> None:
         """Recover what this voter stored, take part in the quorum, listen."""
         spec, config = self.spec, self.config
-        self.voters: dict[int, tuple[str, int]] = config.voters() or {spec.node: ("", 0)}
+        self.voters: dict[int, tuple[str, int]] = config.voter_addresses() or {spec.node: ("", 0)}
         # The voters as this node last read them in the metadata log.
         if config.cluster.voters:
             # A file that cannot be read ends the start, not the first lane to another host.
             self.system.cluster_secret()
         files = self.system.files
-        self._known: voters.Addresses = voters.load(Path(spec.data_dir), files) if config.cluster.voters else {}
-        stored = identity.read(Path(spec.data_dir), spec.node, files) if config.cluster.voters else None
+        self._known: voters.Addresses = (
+            voters.load_voter_addresses(Path(spec.data_dir), files) if config.cluster.voters else {}
+        )
+        stored = identity.read_identity(Path(spec.data_dir), spec.node, files) if config.cluster.voters else None
         self._history: HistoryFile | None = None
         if config.cluster.voters:
             self._history = HistoryFile(self.system, Path(spec.data_dir), config.cluster.generation)
@@ -156,7 +158,7 @@ class ControllerShell(Shell):
         if self.listener is not None:
             self.listener.close()
         self._alarm.cancel()
-        self.observer.set_following(False)
+        self.observer.start_or_stop_following(False)
         self.probe.cancel_tasks()
         self.peers.close()
         if self.storage is not None:
@@ -167,7 +169,7 @@ class ControllerShell(Shell):
     def _new_member(self, closed: m.Refused | None = None) -> Member:
         config = self.config
         around = Surroundings(
-            machine=self.new_machine,
+            machine=self.new_controller_machine,
             reachable=lambda node: bool(self._node_addresses(node)),
             cluster_id=lambda: config.cluster.id or self._new_id()[:22],
             pack=lambda records: pack_records(records, self.system.now_ms()),
@@ -176,7 +178,7 @@ class ControllerShell(Shell):
         )
         return Member(self.spec.node, MetadataImage(config.topic_defaults(), self.spec.node), around, closed)
 
-    def new_machine(self, image: MetadataImage) -> ControllerMachine:
+    def new_controller_machine(self, image: MetadataImage) -> ControllerMachine:
         """What decides while this node leads the quorum."""
         config = self.config
         defaults = Defaults(
@@ -184,8 +186,8 @@ class ControllerShell(Shell):
             replication_factor=config.topics.replication_factor,
             partitions_max=config.limits.partitions,
             voters=len(self.voters),
-            ignores_case=self.system.files.ignores_case(self.spec.data_dir),
-            groups=group_ranges(config.groups),
+            ignores_case=self.system.files.is_case_insensitive(self.spec.data_dir),
+            groups=group_setting_ranges(config.groups),
         )
         settings = machine.Settings(
             session_s=config.heartbeat_and_session_s()[1],
@@ -217,7 +219,7 @@ class ControllerShell(Shell):
         """Possible addresses of this node's cluster port: from ``cluster.voters``, the saved voters and its
         registration."""
         found = [known[node] for known in (self.voters, self._known) if node in known and known[node][1]]
-        registered = self.member.cluster_address(node)
+        registered = self.member.cluster_port_address(node)
         if registered is not None:
             found.append(registered)
         return list(dict.fromkeys(found))
@@ -234,7 +236,7 @@ class ControllerShell(Shell):
         found = self.member.image.voters
         if found and found != self._known:
             self._known = dict(found)
-            voters.save(Path(self.spec.data_dir), self._known, self.system.files)
+            voters.save_voter_addresses(Path(self.spec.data_dir), self._known, self.system.files)
             log.info("the voters of the metadata quorum are %s", list(self._known))
 
     # The disk --------------------------------------------------------------------------------------------------------
@@ -288,7 +290,7 @@ class ControllerShell(Shell):
         self.storage = None
         refusal = m.Refused(code=KafkaStorageError.code, reason=str(error))
         # The new member knows nothing, so it needs a subscription from the start.
-        self.observer.set_following(False)
+        self.observer.start_or_stop_following(False)
         self.member = self._new_member(refusal)
         self._events.clear()
         # Requests that the member has not seen yet are answered with the others below.
@@ -320,7 +322,7 @@ class ControllerShell(Shell):
                 self._apply_effects(self.member.step(event, self.loop.time()))
         finally:
             self._turning = False
-        self.observer.set_following(
+        self.observer.start_or_stop_following(
             self.member.should_observe and (self.member.closed is None or bool(self.config.cluster.voters))
         )
         self._probe_nodes_if_new_leader()
@@ -365,7 +367,7 @@ class ControllerShell(Shell):
         if self._events or self._asks or deadline <= self.loop.time():
             self._process_events_soon()
         else:
-            self._alarm.set(deadline)
+            self._alarm.set_if_earlier(deadline)
 
     def _process_events_soon(self) -> None:
         """Take a turn once everything that has arrived is read: requests that wait together share one sync."""
@@ -375,7 +377,7 @@ class ControllerShell(Shell):
 
     def _apply_effects(self, acts: Acts) -> None:
         for send in acts.raft.before:
-            self.peers.tell(send.to, self._belonging.stamp_message(self.member, send.message))
+            self.peers.tell(send.to, self._belonging.stamp_cluster_id_and_history(self.member, send.message))
         if acts.raft.writes:
             assert self.storage is not None
             try:
@@ -386,9 +388,9 @@ class ControllerShell(Shell):
                 self._on_disk_full(error)
                 return
         if acts.publish and self._history is not None and self._belonging.update_seen_history(self.member):
-            self._history.save(self._belonging.seen)
+            self._history.save_soon(self._belonging.seen)
         for send in acts.raft.after:
-            self.peers.tell(send.to, self._belonging.stamp_message(self.member, send.message))
+            self.peers.tell(send.to, self._belonging.stamp_cluster_id_and_history(self.member, send.message))
         self._announce_leader()
         for commit in acts.publish:
             self.publish_commit(commit)
@@ -398,7 +400,7 @@ class ControllerShell(Shell):
             self._send_reply(answer.ticket, answer.message)
         for relay in acts.relays:
             self._relay_request(relay)
-        self._take_snapshot()
+        self._store_snapshot_if_due()
 
     def publish_commit(self, commit: Commit) -> None:
         """Tell the subscribers what is committed."""
@@ -412,7 +414,7 @@ class ControllerShell(Shell):
             log.info("%s leads the metadata quorum term=%s", who, "?" if raft is None else raft.term)
         self.subscribers.announce_leader(leader)
 
-    def _take_snapshot(self) -> None:
+    def _store_snapshot_if_due(self) -> None:
         snapshot = self.member.make_snapshot_if_due()
         if snapshot is None:
             return

@@ -44,9 +44,9 @@ def remove_from_partitions(
     rules = elections.rules_by_topic(image)
     changed: dict[tuple[str, int], PartitionChanged | None] = {}
     # Whether a topic's records are acknowledged only after they are synced.
-    synced = cache(lambda topic_id: image.topic_config(image.topics[topic_id].name, "logeion.flush") == "ack")
+    synced = cache(lambda topic_id: image.topic_config_value(image.topics[topic_id].name, "logeion.flush") == "ack")
     for node in nodes:
-        for state in image.partitions_of(node):
+        for state in image.partitions_on_node(node):
             key = (state.topic_id, state.partition)
             if key in changed:
                 continue
@@ -68,10 +68,10 @@ def remove_from_partitions(
 def fence_nodes(image: MetadataImage, nodes: Collection[int]) -> list[MetadataRecord]:
     """Fence these nodes, which have sent no heartbeat for too long."""
     records: list[MetadataRecord] = [*remove_from_partitions(image, nodes)]
-    return records + [status_record(image, node, fenced=True) for node in nodes]
+    return records + [broker_status_record(image, node, fenced=True) for node in nodes]
 
 
-def status_record(
+def broker_status_record(
     image: MetadataImage, node: int, *, fenced: bool | None = None, shutting_down: bool | None = None
 ) -> BrokerChanged:
     """The node's status with ``fenced`` or ``shutting_down`` changed."""
@@ -100,7 +100,7 @@ def elect_for_returned_node(image: MetadataImage, node: int) -> list[PartitionCh
     rules = elections.rules_by_topic(image)
     changes = (
         elections.change_partition(image, state, rules(state.topic_id))
-        for state in image.partitions_of(node)
+        for state in image.partitions_on_node(node)
         if state.leader == elections.NOBODY
     )
     return [after for after in changes if after is not None]
@@ -117,7 +117,7 @@ def hand_over_partitions(
     states = {
         (state.topic_id, state.partition): state
         for node in nodes
-        for state in image.partitions_of(node)
+        for state in image.partitions_on_node(node)
         if node in state.isr
     }
     changes = []
@@ -134,8 +134,8 @@ def may_stop(image: MetadataImage, node: int) -> bool:
     if node in image.fenced:
         return True
     return node in image.shutting_down and not any(
-        state.leader == node and any(image.is_eligible(member) for member in state.isr)
-        for state in image.partitions_of(node)
+        state.leader == node and any(image.is_eligible_for_isr(member) for member in state.isr)
+        for state in image.partitions_on_node(node)
     )
 
 
@@ -158,11 +158,15 @@ def remove_offline_replicas(image: MetadataImage, request: ReplicasDown) -> list
         rules = elections.election_rules(image, replica.topic_id)
         others = [member for member in state.isr if member != node]
         last = node in (state.isr or state.elr) and not others
-        last = last and not any(image.is_eligible(member) for member in state.elr if member != node)
+        last = last and not any(image.is_eligible_for_isr(member) for member in state.elr if member != node)
         if replica.lost or (replica.damaged and not last):
             after = elections.change_partition(image, state, rules, isr=others, barred=[node], lost=[node])
             changed[key] = after or elections.bump_partition_epoch(state)
-        elif replica.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.is_eligible, others)):
+        elif (
+            replica.leader_epoch >= state.leader_epoch
+            and node in state.isr
+            and any(map(image.is_eligible_for_isr, others))
+        ):
             changed[key] = elections.change_partition(image, state, rules, isr=others, barred=[node])
     return [after for after in changed.values() if after is not None]
 

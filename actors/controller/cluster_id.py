@@ -64,7 +64,7 @@ class ClusterIdCheck:
             return False
         if self._known and message.cluster and message.cluster != self._known:
             return False  # the history of another cluster says nothing about ours
-        return history.decode(message.history).contradicts(self.seen.history)
+        return history.decode_history(message.history).contradicts(self.seen.history)
 
     def would_truncate_committed(self, member: Member, message: Message) -> bool:
         """Whether a leader would replace entries that were committed here. Its fork shows with its first commit."""
@@ -74,14 +74,14 @@ class ClusterIdCheck:
         if raft.log.term_at(end) != term:
             return False
         own = raft.log
-        return any(own.start <= new.offset < end and own.term_at(new.end) != new.term for new in message.entries)
+        return any(own.start_offset <= new.offset < end and own.term_at(new.end) != new.term for new in message.entries)
 
     def known_cluster_id(self, member: Member) -> str:
         """The id of this node's cluster; empty until this node has seen it committed."""
         self._known = self._known or member.image.cluster_id
         return self._known
 
-    def stamp_message(self, member: Member, message: Message) -> Message:
+    def stamp_cluster_id_and_history(self, member: Member, message: Message) -> Message:
         """The message, with the id in this voter's log if the message can change another voter."""
         if not isinstance(message, _STAMPED):
             return message
@@ -114,7 +114,7 @@ class ClusterIdCheck:
             return f"node {member.me} does not have the metadata log of the cluster {message.cluster}"
         if self.is_forked(message):
             return f"node {member.me} has committed other metadata: a voter's disk was rolled back"
-        if history.decode(message.history).end > self.seen.history.end:
+        if history.decode_history(message.history).end > self.seen.history.end:
             return f"node {member.me} knows less of the metadata log"
         return ""
 

@@ -43,13 +43,13 @@ def alter_configs(
     """The records of the keys whose value really changes, and of the partitions that this concerns."""
     match request.resource:
         case "topic":
-            records = _alter_topic(image, request)
+            records = _alter_topic_configs(image, request)
         case "broker" if request.name == LOSSES:
             records = losses.acknowledge_losses(image, request)
         case "broker":
-            records = _alter_broker(image, request)
+            records = _alter_broker_configs(image, request)
         case "broker-logger":
-            records = [*_alter_loggers(image, request)]
+            records = [*_alter_log_levels(image, request)]
         case "group" | "client-metrics":
             records = [*_alter_group_or_metrics(image, request, limits)]
         case _:
@@ -61,7 +61,7 @@ def alter_configs(
     return [*levels, *records]
 
 
-def _alter_topic(image: MetadataImage, request: AlterConfigs) -> list[MetadataRecord]:
+def _alter_topic_configs(image: MetadataImage, request: AlterConfigs) -> list[MetadataRecord]:
     topic = image.topic(request.name)
     if topic is None:
         raise UnknownTopicOrPartitionError(f"there is no topic {request.name!r}")
@@ -69,23 +69,23 @@ def _alter_topic(image: MetadataImage, request: AlterConfigs) -> list[MetadataRe
     throttles = not request.replace and all(change.key in THROTTLED for change in request.changes)
     if topic.internal and not throttles:
         raise InvalidTopicError(f"{topic.name} is internal: its configuration is the cluster's own")
-    lookup = image.topic_configs(topic.name)
+    lookup = image.effective_topic_configs(topic.name)
     changes = _changed_config_records(image, request, lookup)
-    after = _effective_configs_after(image.defaults, image.configs_of(TOPIC, topic.name), changes)
+    after = _effective_configs_after(image.defaults, image.config_overrides(TOPIC, topic.name), changes)
     if any(change.key in (LEAST_LAG, MOST_LAG) for change in changes):
         _check_compaction_lags(after)
     return [*changes, *_reelect_for_new_configs(image, topic, after)]
 
 
-def _check_broker(image: MetadataImage, name: str) -> None:
+def _check_broker_exists(image: MetadataImage, name: str) -> None:
     if name not in map(str, image.brokers):  # as text: a number may have more digits than Python converts
         raise InvalidRequestError(f"there is no broker {name!r}")
 
 
-def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataRecord]:
+def _alter_broker_configs(image: MetadataImage, request: AlterConfigs) -> list[MetadataRecord]:
     """Change settings of one running broker, or of all of them (the name "")."""
     if request.name:
-        _check_broker(image, request.name)
+        _check_broker_exists(image, request.name)
     table = TABLES[BROKER]
     if fixed := [change for change in request.changes if change.key not in table and change.operation != "delete"]:
         raise _not_dynamic_error(fixed)
@@ -93,9 +93,9 @@ def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataR
         raise InvalidConfigError(f"{MIN_ISR} is one for all brokers: leave out the broker's number")
     if not request.name and any(change.key == CORDONED for change in request.changes):
         raise InvalidConfigError(f"{CORDONED} is a setting of one broker: give the broker's number")
-    changes = _changed_config_records(image, request, image.configs_of(BROKER, request.name))
-    tiers.check_defaults(image, changes)
-    return [*changes, *reelect_for_new_defaults(image, image.defaults_with(changes))]
+    changes = _changed_config_records(image, request, image.config_overrides(BROKER, request.name))
+    tiers.check_no_tiered_topic_compacted(image, changes)
+    return [*changes, *reelect_for_new_defaults(image, image.topic_defaults_after_changes(changes))]
 
 
 def reelect_for_new_defaults(image: MetadataImage, defaults: Mapping[str, str]) -> list[PartitionChanged]:
@@ -103,13 +103,13 @@ def reelect_for_new_defaults(image: MetadataImage, defaults: Mapping[str, str]) 
     records: list[PartitionChanged] = []
     if any(defaults.get(key) != image.defaults.get(key) for key in (MIN_ISR, UNCLEAN)):
         for topic in image.topics.values():
-            records += _reelect_for_new_configs(image, topic, {**defaults, **image.configs_of(TOPIC, topic.name)})
+            records += _reelect_for_new_configs(image, topic, {**defaults, **image.config_overrides(TOPIC, topic.name)})
     return records
 
 
-def _alter_loggers(image: MetadataImage, request: AlterConfigs) -> list[ConfigChanged]:
+def _alter_log_levels(image: MetadataImage, request: AlterConfigs) -> list[ConfigChanged]:
     """Change the log levels of one broker. A DELETE restores its own configuration, also for the root logger."""
-    _check_broker(image, request.name)
+    _check_broker_exists(image, request.name)
     for change in request.changes:
         if request.replace or change.operation not in ("set", "delete"):
             raise InvalidRequestError(f"a logger's level is set or deleted one by one, not by {change.operation!r}")
@@ -125,7 +125,7 @@ def _alter_group_or_metrics(image: MetadataImage, request: AlterConfigs, limits:
         raise InvalidRequestError(f"a {request.resource} resource has a name; there is none for all of them")
     if len(request.name) > NAME_MAX:
         raise InvalidRequestError(f"a name of {len(request.name)} characters; {NAME_MAX} are allowed")
-    changes = _changed_config_records(image, request, image.configs_of(request.resource, request.name))
+    changes = _changed_config_records(image, request, image.config_overrides(request.resource, request.name))
     for change in changes:
         if request.resource == GROUP and change.value is not None and change.key in limits:
             lowest, highest = limits[change.key]
@@ -139,7 +139,7 @@ def _changed_config_records(
     image: MetadataImage, request: AlterConfigs, lookup: Mapping[str, str]
 ) -> list[ConfigChanged]:
     """The keys whose value changes. ``lookup`` has the lists that items are appended to and subtracted from."""
-    before = image.configs_of(request.resource, request.name)
+    before = image.config_overrides(request.resource, request.name)
     # A request that replaces all settings must not promote a copy by leaving its mark out.
     after = {key: value for key, value in before.items() if not request.replace or key in MIRROR_CONFIGS}
     named: set[str] = set()

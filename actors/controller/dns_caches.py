@@ -20,7 +20,7 @@ class DnsCaches:
         """These nodes may have got new addresses just now."""
         self._expiry.update(dict.fromkeys(nodes, now + self._cache_s))
 
-    def stale_nodes(self, image: MetadataImage, now: float) -> list[int]:
+    def nodes_with_stale_dns(self, image: MetadataImage, now: float) -> list[int]:
         """The nodes that some clients or followers may not find yet, in the order of their starts."""
         recent = [broker for broker in image.brokers.values() if now < self._expiry.get(broker.node, now)]
         return [

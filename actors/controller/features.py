@@ -20,7 +20,7 @@ from ..metadata.features import (
     TIERING_VERSION,
     TRANSACTION_VERSION,
     format_level,
-    supports,
+    supports_feature_level,
 )
 from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
 from ..metadata.tiers import TierRemoved
@@ -30,10 +30,10 @@ from ..settings.resources import TABLES
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
 
-def check_registration(image: MetadataImage, node: int, features: Mapping[str, Sequence[int]]) -> None:
+def check_node_supports_features(image: MetadataImage, node: int, features: Mapping[str, Sequence[int]]) -> None:
     """Raises ``UnsupportedVersionError`` if the node is too old or too new for what is finalised."""
     for name, level in image.features.items():
-        if not supports(features, name, level):
+        if not supports_feature_level(features, name, level):
             known = features.get(name, (0, 0))
             raise errors.UnsupportedVersionError(
                 f"node {node} supports {name} from {known[0]} to {known[1]}, the cluster has finalised {level}"
@@ -47,23 +47,23 @@ def required_feature_records(image: MetadataImage, changes: Sequence[MetadataRec
     """
     configs = [change for change in changes if isinstance(change, ConfigChanged)]
     for change in configs:
-        for name, level in _required_levels(change).items():
+        for name, level in _required_feature_levels(change).items():
             if name != SETTINGS and level > image.features.get(name, 0):
                 raise errors.InvalidConfigError(
                     f"{change.key} cannot be set yet: upgrade all nodes, then finalise {name}={level}"
                 )
-    news = max(configs, key=lambda change: _required_levels(change).get(SETTINGS, 0), default=None)
-    if news is None or (level := _required_levels(news).get(SETTINGS, 0)) <= image.features.get(SETTINGS, 0):
+    news = max(configs, key=lambda change: _required_feature_levels(change).get(SETTINGS, 0), default=None)
+    if news is None or (level := _required_feature_levels(news).get(SETTINGS, 0)) <= image.features.get(SETTINGS, 0):
         return []
     for node, broker in sorted(image.brokers.items()):
-        if not supports(broker.features, SETTINGS, level):
+        if not supports_feature_level(broker.features, SETTINGS, level):
             raise errors.InvalidConfigError(
                 f"{news.key}={news.value!r} cannot be set yet: node {node} runs an older release that does not know it"
             )
     return [FeatureLevelSet(name=SETTINGS, level=level)]
 
 
-def _required_levels(change: ConfigChanged) -> dict[str, int]:
+def _required_feature_levels(change: ConfigChanged) -> dict[str, int]:
     """The level of each feature that this setting needs, as its row says."""
     row = TABLES.get(change.resource, {}).get(change.key)
     return {} if row is None or change.value is None else row.required_feature_levels(change.value)
@@ -119,7 +119,8 @@ def _validate_feature_change(image: MetadataImage, change: FeatureChange) -> Non
         )
     if change.upgrade != UNSAFE_DOWNGRADE:
         news = next(
-            (config for config in image.explicit_configs() if _required_levels(config).get(name, 0) > level), None
+            (config for config in image.explicit_configs() if _required_feature_levels(config).get(name, 0) > level),
+            None,
         )
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"
@@ -127,5 +128,5 @@ def _validate_feature_change(image: MetadataImage, change: FeatureChange) -> Non
                 f"{news.key} is set on {where}, which level {level} does not know: remove it first"
             )
     for node, broker in image.brokers.items():
-        if not supports(broker.features, name, level):
+        if not supports_feature_level(broker.features, name, level):
             raise errors.FeatureUpdateFailedError(f"node {node} does not support level {wanted} of {name}")

@@ -37,7 +37,9 @@ class History(msgspec.Struct, frozen=True, array_like=True):
 
 def from_image(image: MetadataImage, end: int) -> History:
     """The history of an image that has the records before ``end``."""
-    return History(end, tuple(sorted((int(start), int(id)) for start, id in image.configs_of(HISTORY, "").items())))
+    return History(
+        end, tuple(sorted((int(start), int(id)) for start, id in image.config_overrides(HISTORY, "").items()))
+    )
 
 
 def next_part_records(image: MetadataImage, offset: int, new_id: str) -> list[ConfigChanged]:
@@ -48,6 +50,6 @@ def next_part_records(image: MetadataImage, offset: int, new_id: str) -> list[Co
 
 
 @lru_cache(maxsize=8)
-def decode(stamp: bytes) -> History:
+def decode_history(stamp: bytes) -> History:
     """The history that a message names. An older release names none, which contradicts nothing."""
     return msgspec.msgpack.decode(stamp, type=History) if stamp else History()

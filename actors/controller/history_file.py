@@ -45,7 +45,7 @@ class HistoryFile(Component):
             return Seen()
         return seen if generation == self._generation else Seen()
 
-    def save(self, seen: Seen) -> None:
+    def save_soon(self, seen: Seen) -> None:
         """Write the file soon."""
         self._waiting = seen
         if self._task is None:
@@ -60,13 +60,13 @@ class HistoryFile(Component):
         while self._waiting is not None:
             seen, self._waiting = self._waiting, None
             try:
-                await self.loop.run_in_executor(self._thread, self._write, seen)
+                await self.loop.run_in_executor(self._thread, self._write_history_file, seen)
             except OSError as error:
                 log.warning("%s: cannot be written: %s", self._path, error)
             await asyncio.sleep(PAUSE_S)
         self._task = None
 
-    def _write(self, seen: Seen) -> None:
+    def _write_history_file(self, seen: Seen) -> None:
         data, files = msgspec.msgpack.encode((self._generation, seen)), self._system.files
         files.replace_file(str(self._path), zlib.crc32(data).to_bytes(4) + data, durable=True)
         files.sync_dir(str(self._path.parent))

@@ -54,7 +54,7 @@ def _validate_proposed_isr(image: MetadataImage, request: AlterPartition, state:
         raise errors.InvalidRequestError(f"{where}: the ISR {members} must be among {state.replicas}, with its leader")
     for node, epoch in zip(members, request.isr_epochs, strict=True):
         # A leader that shuts down leads on until another replica can take over: this proposal may bring one.
-        if node != state.leader and not image.is_eligible(node):
+        if node != state.leader and not image.is_eligible_for_isr(node):
             raise errors.IneligibleReplicaError(f"{where}: node {node} is fenced or shutting down")
         registered = image.brokers.get(node)
         if registered is None or epoch not in (-1, registered.broker_epoch):

@@ -23,7 +23,7 @@ from ..metadata.features import (
     SUPPORTED,
     TIERING_VERSION,
     TRANSACTION_VERSION,
-    all_support,
+    all_nodes_support_level,
 )
 from ..metadata.image import (
     METADATA_VERSION,
@@ -153,7 +153,7 @@ class ControllerMachine:
         self._dns.record_node_starts(self.image.brokers, now)
         self._rebalance_at = now + self.settings.rebalance_s
 
-    def reset(self, image: MetadataImage, next_offset: int) -> None:
+    def reset_to_image(self, image: MetadataImage, next_offset: int) -> None:
         """Go on from this image, because the last decision will not be committed. Sessions are kept."""
         self.image = image
         self.next_offset = next_offset
@@ -177,7 +177,7 @@ class ControllerMachine:
         if self._rebalance_at is None:
             self._rebalance_at = now + self.settings.rebalance_s
         if self.settings.rebalance_s and now >= self._rebalance_at:
-            avoided = self._dns.stale_nodes(self.image, now)
+            avoided = self._dns.nodes_with_stale_dns(self.image, now)
             moved = list(islice(reassignments.elect_preferred_leaders(self.image, avoided), REBALANCED_AT_ONCE))
             records += self._apply_records(moved)
             again = len(moved) == REBALANCED_AT_ONCE
@@ -272,7 +272,7 @@ class ControllerMachine:
         bound). A new incarnation begins fenced, and its predecessor is first taken out of all ISRs and leaderships.
         """
         image, node = self.image, request.node
-        features.check_registration(image, node, request.features)
+        features.check_node_supports_features(image, node, request.features)
         known = image.brokers.get(node)
         moved = known is not None and known.directory_id != request.directory_id
         if moved and node not in image.fenced and self._sessions.is_alive(node, now):
@@ -316,7 +316,7 @@ class ControllerMachine:
         last node. Raises ``BrokerNotAvailableError`` while two other nodes may or may not run.
         """
         watched, returning = set(self._unfenced_nodes()), self._sessions.returning
-        if node not in watched or not all_support(self.image, LOG_REPORTS, 1):
+        if node not in watched or not all_nodes_support_level(self.image, LOG_REPORTS, 1):
             return []
         returning.add(node)
         unheard = watched - returning - self.followed.keys()
@@ -338,8 +338,8 @@ class ControllerMachine:
         records += self._apply_records(safety.record_node_settings(image, node, {}))
         return Decision(records, m.Recorded(committed=self.next_offset))
 
-    def _unfence(self, node: int) -> list[MetadataRecord]:
-        back = self._apply_records([brokers.status_record(self.image, node, fenced=False, shutting_down=False)])
+    def _unfence_node(self, node: int) -> list[MetadataRecord]:
+        back = self._apply_records([brokers.broker_status_record(self.image, node, fenced=False, shutting_down=False)])
         return back + self._apply_records(brokers.elect_for_returned_node(self.image, node))
 
     def _handle_heartbeat(self, request: m.Heartbeat, now: float) -> Decision:
@@ -355,12 +355,14 @@ class ControllerMachine:
         if not request.stopping:
             self._stops.withdraw_stop_request(node, broker.broker_epoch)
             if (node in image.fenced and request.applied > broker.broker_epoch) or node in image.shutting_down:
-                records += self._unfence(node)
-        elif image.is_eligible(node):
+                records += self._unfence_node(node)
+        elif image.is_eligible_for_isr(node):
             leaving = self._stops.request_stop(image, node, now)
-            records += self._apply_records(brokers.status_record(image, other, shutting_down=True) for other in leaving)
             records += self._apply_records(
-                brokers.hand_over_partitions(image, leaving, self._dns.stale_nodes(image, now))
+                brokers.broker_status_record(image, other, shutting_down=True) for other in leaving
+            )
+            records += self._apply_records(
+                brokers.hand_over_partitions(image, leaving, self._dns.nodes_with_stale_dns(image, now))
             )
         stopping = request.stopping and brokers.may_stop(image, node)
         return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
@@ -426,7 +428,7 @@ class ControllerMachine:
 
     def _reassign_partitions(self, request: m.ReassignPartitions) -> Decision:
         def reassign_partition(at: int) -> PartitionChanged | None:
-            return reassignments.reassign(
+            return reassignments.start_or_cancel_reassignment(
                 self.image, request.partitions[at], allow_factor_change=request.allow_factor_change
             )
 
@@ -537,7 +539,7 @@ class ControllerMachine:
     def _alter_security(self, request: m.AlterSecurity) -> Decision:
         records: list[MetadataRecord] = []
         results = [(0, "")] * len(request.changes)
-        for at, change in sorted(enumerate(request.changes), key=lambda item: security.commit_order(*item[1])):
+        for at, change in sorted(enumerate(request.changes), key=lambda item: security.commit_sort_key(*item[1])):
             try:
                 records += self._apply_records(security.alter_security(self.image, change))
             except errors.KafkaError as error:
@@ -548,7 +550,7 @@ class ControllerMachine:
         deleted = security.matching_acls(self.image, request.filters)
         once = dict.fromkeys(acl for acls in deleted for acl in acls)
         records = self._apply_records(
-            sorted((AclChanged(acl=acl, removed=True) for acl in once), key=security.commit_order)
+            sorted((AclChanged(acl=acl, removed=True) for acl in once), key=security.commit_sort_key)
         )
         return Decision(records, m.AclsDeleted(deleted=deleted, committed=self.next_offset))
 

@@ -172,7 +172,7 @@ class Member:
             raft is not None and self._now >= self._leaderless_since + leaderless_timeout_s(raft.settings)
         )
 
-    def cluster_address(self, node: int) -> tuple[str, int] | None:
+    def cluster_port_address(self, node: int) -> tuple[str, int] | None:
         """The address of this node's cluster port according to the log. It need not be committed, because it is only
         tried.
 
@@ -187,14 +187,14 @@ class Member:
 
     def _scan_uncommitted_addresses(self) -> None:
         raft = self.raft
-        if raft is None or self._read_to == raft.log.end:
+        if raft is None or self._read_to == raft.log.end_offset:
             return
-        since = raft.committed if self._read_to > raft.log.end else max(raft.committed, self._read_to)
-        for entry in raft.log.read(since, raft.log.end):
+        since = raft.committed if self._read_to > raft.log.end_offset else max(raft.committed, self._read_to)
+        for entry in raft.log.read_entries(since, raft.log.end_offset):
             for record in unpack_records(entry.data):
                 if isinstance(record, BrokerRegistered) and record.cluster_port:
                     self._registered[record.node] = (record.cluster_host, record.cluster_port)
-        self._read_to = raft.log.end
+        self._read_to = raft.log.end_offset
 
     @property
     def leader(self) -> int:
@@ -220,7 +220,7 @@ class Member:
         """When ``step(Elapsed(), now)`` is due; ``LONG_AGO`` if it is due at once."""
         due = NOWHERE
         if self.raft is not None:
-            due = LONG_AGO if self._may_activate() else self.raft.deadline
+            due = LONG_AGO if self._can_become_active_controller() else self.raft.deadline
         if self._machine is not None:
             if (self._waiting or self._has_unrecorded_voters()) and self._can_propose_more():
                 return LONG_AGO
@@ -237,7 +237,7 @@ class Member:
         is only cut off from the leader. In each case it lacks committed entries and could win no election, so it counts
         as a node without a vote.
         """
-        return raft.leader is None and self.applied > raft.log.end
+        return raft.leader is None and self.applied > raft.log.end_offset
 
     # Steps -----------------------------------------------------------------------------------------------------------
 
@@ -289,7 +289,7 @@ class Member:
         raft = self.raft
         if raft is not None and raft.deadline <= now:
             self._step_raft(Elapsed(), now, acts)
-        elif self._may_activate():
+        elif self._can_become_active_controller():
             self._become_active_controller(now, acts)
         elif self._machine is not None:
             self._decide_and_propose(now, acts)
@@ -381,7 +381,7 @@ class Member:
                 acts.answers.append(Answer(pending.ticket, pending.answer))
             self._answer_voter_change(raft, acts)
             if self._reads:
-                self._answer_reads(raft, self._machine, now, acts)
+                self._answer_confirmed_reads(raft, self._machine, now, acts)
             # A slow leader may lead on without a lease, and its reads must not pile up.
             while self._reads and now >= self._reads[0].until:
                 refusal = m.Refused(code=NotControllerError.code, reason="most voters answer their leader too slowly")
@@ -397,7 +397,7 @@ class Member:
                     acts.answers.append(Answer(ticket, _unknown_outcome_refusal("another one leads by now")))
         self._relay_waiting_requests(leader, now, acts)
 
-    def _answer_reads(self, raft: Raft, machine: ControllerMachine, now: float, acts: Acts) -> None:
+    def _answer_confirmed_reads(self, raft: Raft, machine: ControllerMachine, now: float, acts: Acts) -> None:
         """Answer the reads after whose arrival a majority has confirmed this leader."""
         confirmed_at = raft.confirm_reads(max(read.came for read in self._reads), now)
         if ready := [read for read in self._reads if read.came <= confirmed_at]:
@@ -421,7 +421,7 @@ class Member:
 
     # Leading ---------------------------------------------------------------------------------------------------------
 
-    def _may_activate(self) -> bool:
+    def _can_become_active_controller(self) -> bool:
         raft = self.raft
         return (
             self._machine is None
@@ -433,10 +433,10 @@ class Member:
     def _become_active_controller(self, now: float, acts: Acts) -> None:
         """Begin to decide, on an image of everything that is committed: the log has no other entries yet."""
         raft = self.raft
-        assert raft is not None and raft.log.end == raft.committed == self.applied
+        assert raft is not None and raft.log.end_offset == raft.committed == self.applied
         machine = self._machine = self._around.machine(self.image.build_from_snapshot(self.image.snapshot_records()))
         self._term = raft.term
-        machine.next_offset = raft.log.end
+        machine.next_offset = raft.log.end_offset
         (old, heard), self._followed = self._followed, (None, LONG_AGO)
         # After a long time without a leader, the trouble was more than one lost host.
         machine.begin_leading(
@@ -470,9 +470,13 @@ class Member:
         """Whether the metadata log still lacks the present voters. It need not name the first voters: their nodes are
         those of ``cluster.voters``."""
         raft, machine = self.raft, self._machine
-        if raft is None or machine is None or not (0 < raft.log.voters_end <= raft.committed or machine.image.voters):
+        if (
+            raft is None
+            or machine is None
+            or not (0 < raft.log.voters_entry_end_offset <= raft.committed or machine.image.voters)
+        ):
             return False
-        return raft.committed >= raft.log.voters_end and bool(
+        return raft.committed >= raft.log.voters_entry_end_offset and bool(
             voters.voter_change_records(machine.image, raft.log.voters)
         )
 
@@ -480,7 +484,11 @@ class Member:
         raft = self.raft
         if raft is None:
             return False
-        undecided = len(raft.log.read(raft.committed, raft.log.end)) if raft.log.end > raft.committed else 0
+        undecided = (
+            len(raft.log.read_entries(raft.committed, raft.log.end_offset))
+            if raft.log.end_offset > raft.committed
+            else 0
+        )
         return undecided + DECIDED_AT_ONCE <= raft.settings.undecided_max
 
     def _decide_and_propose(self, now: float, acts: Acts) -> None:
@@ -489,7 +497,7 @@ class Member:
         assert raft is not None and machine is not None
         if not self._can_propose_more():
             return
-        machine.next_offset = end = raft.log.end
+        machine.next_offset = end = raft.log.end_offset
         if self._has_unrecorded_voters():
             # Before anything else is decided: when a voter is removed, the observers that follow it must know the other
             # voters.
@@ -532,11 +540,11 @@ class Member:
         raft, machine = self.raft, self._machine
         assert raft is not None and machine is not None
         image = self.image.build_from_snapshot(self.image.snapshot_records())
-        for entry in raft.log.read(raft.committed, raft.log.end):
+        for entry in raft.log.read_entries(raft.committed, raft.log.end_offset):
             image.apply_all(unpack_records(entry.data))
         for proposal in proposals:
             image.apply_all(unpack_records(proposal.data))
-        machine.reset(image, raft.log.end + sum(proposal.count for proposal in proposals))
+        machine.reset_to_image(image, raft.log.end_offset + sum(proposal.count for proposal in proposals))
 
     def _change_voters(self, ticket: int, wish: m.ChangeVoters, now: float, acts: Acts) -> None:
         voter = wish.add if wish.add is not None else wish.remove
@@ -561,7 +569,7 @@ class Member:
         there = change.voter in raft.log.voters
         answer: m.Message | None = None
         if there == change.adding:
-            if raft.committed >= raft.log.voters_end:
+            if raft.committed >= raft.log.voters_entry_end_offset:
                 answer = m.Recorded(committed=raft.committed)
         elif isinstance(raft.role, Leader) and raft.role.joining != change.voter:
             answer = m.Refused(

@@ -31,7 +31,7 @@ from ..metadata.image import ConfigChanged, MetadataImage, MetadataRecord
 from ..metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from ..metadata.security import encoded_size
 from ..rules.mirrors import check_feature_level, mirrored_topics, require_mirror
-from ..rules.topic_names import NAME_MAX, check_name
+from ..rules.topic_names import NAME_MAX, validate_topic_name
 
 # The limits of all mirrors together. A snapshot must fit into one message of 16 MiB.
 MIRRORS_MAX, BYTES_MAX = 100, 2 * 1024 * 1024
@@ -71,7 +71,7 @@ def alter_mirror(image: MetadataImage, request: ChangeMirror) -> list[MetadataRe
 def _new_mirror_record(image: MetadataImage, change: Create, now_ms: int) -> MirrorChanged:
     name = change.definition.name
     try:
-        check_name(name)
+        validate_topic_name(name)
     except errors.InvalidTopicError as error:
         raise errors.InvalidRequestError(f"a mirror is named like a topic: {error}") from None
     if name.startswith("."):
@@ -170,7 +170,7 @@ def check_mirror_topic_configs(image: MetadataImage, changes: Sequence[MetadataR
     for change in changes:
         if not isinstance(change, ConfigChanged) or change.key != MARK or not change.value:
             continue
-        if owner := image.configs_of("topic", change.name).get(MARK):
+        if owner := image.config_overrides("topic", change.name).get(MARK):
             raise errors.InvalidConfigError(f"topic {change.name!r} already has {MARK}={owner}")
         mirror = image.mirrors.get(change.value)
         if change.value != RESTORE and (mirror is None or mirror.state == PROMOTED):

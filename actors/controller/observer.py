@@ -56,7 +56,7 @@ class Observer(Component):
         # Since when the voter has known of no leader; None while it knows one.
         self._leaderless_since: float | None = None
 
-    def set_following(self, wanted: bool) -> None:
+    def start_or_stop_following(self, wanted: bool) -> None:
         """Begin to follow a voter, or stop."""
         if wanted and self._lane is None:
             self._left = []

@@ -22,7 +22,7 @@ def describe_quorum(
     for voter in raft.log.voters:
         progress = raft.role.progress.get(voter)
         if progress is None:
-            found.append(VoterState(voter=voter, end=raft.log.end, contact_ms=0))
+            found.append(VoterState(voter=voter, end=raft.log.end_offset, contact_ms=0))
             continue
         contact_ms, blank = _ms_since(progress.contact, now), progress.blank_since is not None
         found.append(VoterState(voter=voter, end=progress.match, contact_ms=contact_ms, blank=blank))

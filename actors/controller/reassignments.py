@@ -35,7 +35,7 @@ def require_partition(image: MetadataImage, topic: str, number: int) -> Partitio
     return state
 
 
-def reassign(
+def start_or_cancel_reassignment(
     image: MetadataImage, wanted: PartitionToReassign, *, allow_factor_change: bool = True
 ) -> PartitionChanged | None:
     """The partition with its reassignment to the wanted replicas begun, or cancelled if there are none wanted."""
@@ -108,7 +108,7 @@ def elect_leader(image: MetadataImage, state: PartitionChanged, *, unclean: bool
         preferred = state.replicas[0]
         if state.leader == preferred:
             raise ElectionNotNeededError(f"its preferred replica {preferred} leads it")
-        if preferred not in state.isr or not image.is_eligible(preferred):
+        if preferred not in state.isr or not image.is_eligible_for_isr(preferred):
             raise PreferredLeaderNotAvailableError(f"its preferred replica {preferred} is not in sync, or not there")
         after = elections.change_partition(image, state, rules, preferred=True)
         assert after is not None and after.leader == preferred, "an in-sync replica that lives can lead"
@@ -116,7 +116,7 @@ def elect_leader(image: MetadataImage, state: PartitionChanged, *, unclean: bool
     if state.leader != elections.NOBODY:
         raise ElectionNotNeededError(f"{state.leader} leads it")
     # A last known leader that is alive but does not lead has lost its log: any other replica is better.
-    broken = [node for node in state.last_known if image.is_eligible(node) and node not in state.elr]
+    broken = [node for node in state.last_known if image.is_eligible_for_isr(node) and node not in state.elr]
     after = elections.change_partition(image, state, rules, barred=broken, unclean=True)
     if after is None or after.leader == elections.NOBODY:
         after = elections.change_partition(image, state, rules, unclean=True)
@@ -130,7 +130,11 @@ def elect_preferred_leaders(image: MetadataImage, avoided: Collection[int]) -> I
     rules = elections.rules_by_topic(image)
     for state in image.partitions():
         preferred = state.replicas[0]
-        if preferred not in (state.leader, *avoided) and preferred in state.isr and image.is_eligible(preferred):
+        if (
+            preferred not in (state.leader, *avoided)
+            and preferred in state.isr
+            and image.is_eligible_for_isr(preferred)
+        ):
             after = elections.change_partition(image, state, rules(state.topic_id), preferred=True)
             if after is not None:
                 yield after

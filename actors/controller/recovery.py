@@ -87,7 +87,7 @@ def choose_first_voter(reports: Sequence[SurvivorReport]) -> int:
     return -max(ranked)[1]
 
 
-def rewrite_image(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings:
+def rewrite_image_for_recovery(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings:
     """Change the first voter's image into that of the recovered cluster."""
     copies: dict[Key, dict[int, Copy]] = defaultdict(dict)
     for report in reports:
@@ -97,14 +97,14 @@ def rewrite_image(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Fi
     # The old quorum may never have committed the last deletions in this image.
     image.deleted.clear()
     _adopt_unknown_partitions(image, copies, findings)
-    _adopt_tiers(image, copies, findings)
+    _adopt_newer_tier_ids(image, copies, findings)
     image.tier_removals.clear()
     # One node's value becomes the cluster's when the lost nodes with a safer value are removed.
-    on_a_node = "true" in image.safety_by_node(UNCLEAN).values()
+    on_a_node = "true" in image.safety_setting_by_node(UNCLEAN).values()
     for topic in image.topics.values():
         # Otherwise the first node to start would lead, even with an empty disk.
         if image.allows_unclean_election(topic.name) or (
-            on_a_node and UNCLEAN not in image.configs_of("topic", topic.name)
+            on_a_node and UNCLEAN not in image.config_overrides("topic", topic.name)
         ):
             findings.unclean.append(topic.name)
             image.apply(ConfigChanged(resource="topic", name=topic.name, key=UNCLEAN, value="false"))
@@ -120,7 +120,9 @@ def rewrite_image(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Fi
         # know better, so both stay eligible, and their logs are compared as after any restart (C8).
         eligible = _nodes_with_best_log(state, held) if held else in_sync
         image.apply(_leaderless_partition_state(state, held, eligible))
-    image.apply_all([brokers.status_record(image, node, fenced=True, shutting_down=False) for node in image.brokers])
+    image.apply_all(
+        [brokers.broker_status_record(image, node, fenced=True, shutting_down=False) for node in image.brokers]
+    )
     image.apply_all(voters.voter_change_records(image, [choose_first_voter(reports)]))
     image.apply(ProducerIdsReserved(next_id=image.next_producer_id + ID_LEAP))
     return findings
@@ -140,12 +142,12 @@ def _nodes_with_best_log(state: PartitionChanged, held: dict[int, Copy]) -> set[
         ranks = {
             node: rank
             for node, rank in ranks.items()
-            if node in members or not _is_outdated(held[node], member, state.leader_epoch)
+            if node in members or not _has_diverged_from_member(held[node], member, state.leader_epoch)
         }
     return {node for node, rank in ranks.items() if rank == max(ranks.values())}
 
 
-def _is_outdated(copy: Copy, member: Copy, leader_epoch: int) -> bool:
+def _has_diverged_from_member(copy: Copy, member: Copy, leader_epoch: int) -> bool:
     """Whether the copy has uncommitted records of an earlier leader where a member of ISR or ELR has other records."""
     if not 0 <= member.epoch < copy.epoch < leader_epoch:
         return False
@@ -191,7 +193,7 @@ def _adopt_unknown_partitions(image: MetadataImage, copies: dict[Key, dict[int, 
             )  # fmt: skip
 
 
-def _adopt_tiers(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: Findings) -> None:
+def _adopt_newer_tier_ids(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: Findings) -> None:
     """Add the tier ids that are newer than the metadata. Without its tier id, a log would give up its remote part."""
     ended = {"", *image.tier_removals, image.last_removed_tier.tier_id if image.last_removed_tier else ""}
     found: dict[str, set[str]] = defaultdict(set)

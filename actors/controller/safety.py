@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from logeion.log.config import validate
+from logeion.log.config import parse_topic_config_value
 from logeion.wire import errors
 
 from ..messages import FeatureChange
@@ -33,14 +33,18 @@ def record_node_settings(image: MetadataImage, node: int, file: Mapping[str, str
     try:
         for change in changes:
             if change.value:
-                validate(change.key, change.value)
+                parse_topic_config_value(change.key, change.value)
     except errors.ConfigError as error:
         raise errors.InvalidConfigError(f"node {node}: {error}") from error
-    return [*changes, *configs.reelect_for_new_defaults(image, image.defaults_with(changes))] if changes else []
+    return (
+        [*changes, *configs.reelect_for_new_defaults(image, image.topic_defaults_after_changes(changes))]
+        if changes
+        else []
+    )
 
 
 def _changed_setting_records(image: MetadataImage, node: int, file: Mapping[str, str]) -> list[ConfigChanged]:
-    known = image.configs_of(SAFETY, str(node))
+    known = image.config_overrides(SAFETY, str(node))
     return [
         ConfigChanged(resource=SAFETY, name=str(node), key=key, value=file.get(key))
         for key in RANKS
@@ -55,7 +59,7 @@ def prepare_feature_change(image: MetadataImage, change: FeatureChange) -> list[
     if not change.level:
         if change.upgrade != UNSAFE_DOWNGRADE:
             _check_node_config_files(image)
-        return [*configs.reelect_for_new_defaults(image, image.defaults_with((), shared=False))]
+        return [*configs.reelect_for_new_defaults(image, image.topic_defaults_after_changes((), shared=False))]
     known = {int(name) for name in image.configured_resource_names(SAFETY) if name}
     if unknown := sorted(image.brokers.keys() - known):
         raise errors.FeatureUpdateFailedError(
@@ -71,7 +75,7 @@ def prepare_feature_change(image: MetadataImage, change: FeatureChange) -> list[
 def _check_node_config_files(image: MetadataImage) -> None:
     """Raises ``InvalidUpdateVersionError`` if a node would go back to a value that is not the cluster's."""
     for key, adopted in image.safety.items():
-        if others := [node for node, value in image.safety_by_node(key).items() if value != adopted.value]:
+        if others := [node for node, value in image.safety_setting_by_node(key).items() if value != adopted.value]:
             command = "" if key == FLUSH else f", or run `logeion cluster config --set {key}={adopted.value}`"
             raise errors.InvalidUpdateVersionError(
                 f"without {SAFETY_VERSION}, {safety.format_nodes(others)} would no longer use {key}={adopted.value}: "
@@ -82,10 +86,10 @@ def _check_node_config_files(image: MetadataImage) -> None:
 def _drop_unsafe_elr(image: MetadataImage) -> Iterator[PartitionChanged]:
     """A leader with a lower ``min.insync.replicas`` than the Controller's may have acknowledged records that the ELR
     lacks. Only the ISR surely has them, or else the last leader."""
-    needs = {node: int(value) for node, value in image.safety_by_node(MIN_ISR).items()}
+    needs = {node: int(value) for node, value in image.safety_setting_by_node(MIN_ISR).items()}
     lower = {node for node, value in needs.items() if value < max(needs.values())}
     for topic in image.topics.values():
-        for state in topic.partitions.values() if MIN_ISR not in image.configs_of("topic", topic.name) else ():
+        for state in topic.partitions.values() if MIN_ISR not in image.config_overrides("topic", topic.name) else ():
             sure = [] if state.isr else [node for node in state.elr if node in state.last_known] or state.elr
             if sure == state.elr or lower.isdisjoint(state.replicas):
                 continue

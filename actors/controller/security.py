@@ -37,7 +37,7 @@ def alter_security(image: MetadataImage, change: Sequence[SecurityRecord]) -> li
     return [*news]
 
 
-def commit_order(*change: SecurityRecord) -> int:
+def commit_sort_key(*change: SecurityRecord) -> int:
     """The place of a change in its request's commit: first come new DENYs and removed ALLOWs.
 
     Gateways apply a large commit in steps, and no step may allow what is denied both before and after the commit.

@@ -22,7 +22,9 @@ class Stops:
 
     def request_stop(self, image: MetadataImage, node: int, now: float) -> list[int]:
         """This eligible node asks to stop. Returns the nodes that leave now: none, or all that have asked."""
-        running = {(other, broker.broker_epoch) for other, broker in image.brokers.items() if image.is_eligible(other)}
+        running = {
+            (other, broker.broker_epoch) for other, broker in image.brokers.items() if image.is_eligible_for_isr(other)
+        }
         asked = self._asked = {key: since for key, since in self._asked.items() if key in running}
         asked.setdefault((node, image.brokers[node].broker_epoch), now)
         due = min(max(asked.values()) + self._together_s, min(asked.values()) + WAITS_MAX * self._together_s)

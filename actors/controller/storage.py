@@ -75,23 +75,23 @@ def mark_vote_untrusted(directory: Path, files: Files | None = None) -> None:
     noted in a directory that has no voter's state. Raises ``StorageError``.
     """
     store = Store(files or Files(), str(directory))
-    data = store.read(names.QUORUM_STATE, _STATE_MAX)
+    data = store.read_small_file(names.QUORUM_STATE, _STATE_MAX)
     if data is None:
         return
-    path = store.path(names.LOCK)
+    path = store.file_path(names.LOCK)
     try:
-        lock = store.files.lock(path)
+        lock = store.files.acquire_file_lock(path)
     except OSError as error:
         raise StorageError(f"{directory} is in use by another process (it holds {path})", path) from error
     try:
-        state = _decode_state(data, directory)
+        state = _decode_quorum_state(data, directory)
         end, voters = _newest_voters(store, state.voters)
         if state.blank and state.cut_voters_end > end:
             end, voters = state.cut_voters_end, {*voters, *state.cut_voters}
         state = msgspec.structs.replace(
             state, blank=True, new_disk=False, cut_voters=tuple(sorted(voters)), cut_voters_end=end
         )
-        store.replace(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
+        store.replace_file(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
         store.sync_directory()
     finally:
         store.files.close(lock)
@@ -103,11 +103,11 @@ def _newest_voters(store: Store, first: tuple[VoterId, ...]) -> tuple[int, set[V
     A damaged file counts as far as it can be read. Raises ``StorageError``.
     """
     sets = {0: first}
-    for file in store.list():
+    for file in store.list_entries():
         snapshot = _SNAPSHOT.fullmatch(file.name)
         if snapshot is None and not file.name.endswith(names.LOG):
             continue
-        content = store.read(file.name, BYTES_MAX) or b""
+        content = store.read_small_file(file.name, BYTES_MAX) or b""
         with contextlib.suppress(CorruptMessageError):
             if snapshot is None:
                 for entry in iter_entries(content):
@@ -124,7 +124,7 @@ def _without_cut_voters(state: QuorumState) -> QuorumState:
     return msgspec.structs.replace(state, cut_voters=(), cut_voters_end=0)
 
 
-def _decode_state(data: bytes, directory: Path) -> QuorumState:
+def _decode_quorum_state(data: bytes, directory: Path) -> QuorumState:
     try:
         return msgspec.json.decode(data, type=QuorumState)
     except msgspec.DecodeError as error:
@@ -167,8 +167,8 @@ class VoterStorage:
         """
         self._raise_if_damaged()
         log = self._log = Log.open(self.directory, _CONFIG, files=self._files, now_ms=self._now_ms(), topic_id=TOPIC_ID)
-        self._restrict_permissions()
-        state = self._read_state()
+        self._remove_world_permissions()
+        state = self._read_quorum_state()
         if state is not None:
             self._voters = state.voters
         elif log.end_offset:
@@ -190,19 +190,19 @@ class VoterStorage:
             )
         if (entries and not entries_matching_snapshot(snapshot, entries)) or log.end_offset < snapshot.end:
             # A snapshot of another history was installed, and the crash came before the log was cut.
-            log.reset(snapshot.end)
+            log.clear_and_start_at(snapshot.end)
             entries = []
         known = max(snapshot.term, entries[-1].term if entries else 0)
         if state is None:
             # Written before the log has an entry: a log without this file would be taken for that of a quorum of one.
             state = QuorumState(
-                term=max(known, log.epoch, 0),
+                term=max(known, log.leader_epoch, 0),
                 voted_for=None,
                 voters=self._voters,
                 blank=self._voters != (me,),
                 new_disk=True,
             )
-            self._save_state(state)
+            self._save_quorum_state(state)
         # Entries that a crash left unsynced count as stored from now on.
         log.sync()
         # If the entry that states the newer set is still in the log, or there again, the log itself names the voters.
@@ -215,7 +215,7 @@ class VoterStorage:
         first = self._voters if state.blank and state.new_disk else ()
         return Stored(term, voted_for, snapshot, entries, state.blank, state.cut_voters, first)
 
-    def _restrict_permissions(self) -> None:
+    def _remove_world_permissions(self) -> None:
         """The log has mirrors' passwords. The group keeps its permissions: a container may return as another user."""
         try:
             self._files.remove_world_permissions(str(self.directory))
@@ -225,12 +225,14 @@ class VoterStorage:
     def _raise_if_damaged(self) -> None:
         """Recovery does not see a wrong term or a lost end. With either, this voter could elect a wrong leader."""
         store = Store(self._files, str(self.directory))
-        if not self.exists or self._files.exists(store.path(names.FAILED)):
+        if not self.exists or self._files.exists(store.file_path(names.FAILED)):
             return
         survey = Survey(store, _CONFIG)
         for found in survey.walk_batches_and_holes(survey.start):
             if isinstance(found, Hole) and (found.start < survey.certain or found.epoch is not None):
-                raise DamageError(store.path(str(found)), store.path(names.segment_stem(found.segment) + names.LOG))
+                raise DamageError(
+                    store.file_path(str(found)), store.file_path(names.segment_stem(found.segment) + names.LOG)
+                )
 
     def apply_writes(self, writes: Sequence[Write]) -> None:
         """Carry out these writes in their order. All of them are durable on return. Raises ``StorageError``."""
@@ -241,7 +243,7 @@ class VoterStorage:
                         self._state, term=write.term, voted_for=write.voted_for, blank=write.blank
                     )
                     self._state = state if write.blank else _without_cut_voters(state)
-                    self._save_state(self._state)
+                    self._save_quorum_state(self._state)
                 case SaveSnapshot():
                     self.store_snapshot(write.snapshot)
                     self._delete_before_snapshot(write)
@@ -275,19 +277,19 @@ class VoterStorage:
             self._log.close(clean=clean)
             self._log = None
 
-    def _save_state(self, state: QuorumState) -> None:
+    def _save_quorum_state(self, state: QuorumState) -> None:
         # The rename is durable with the step's sync, like the rest of the step.
-        self.log.store.replace(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
+        self.log.store.replace_file(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
 
     def _delete_before_snapshot(self, write: SaveSnapshot) -> None:
         """Delete the entries and the older snapshots that this snapshot replaces."""
         if write.reset:
-            self.log.reset(write.snapshot.end)
+            self.log.clear_and_start_at(write.snapshot.end)
         else:
             try:
                 self.log.roll()
                 self.log.advance_high_watermark(write.start)
-                self.log.delete_before(write.start)
+                self.log.delete_records_before(write.start)
             except StorageError as error:
                 if not is_disk_full(error) or self.log.fatal_error is not None:
                     raise
@@ -297,9 +299,9 @@ class VoterStorage:
             if (end, term) != (write.snapshot.end, write.snapshot.term):
                 self._files.unlink(str(path))
 
-    def _read_state(self) -> QuorumState | None:
-        data = self.log.store.read(names.QUORUM_STATE, _STATE_MAX)
-        return None if data is None else _decode_state(data, self.directory)
+    def _read_quorum_state(self) -> QuorumState | None:
+        data = self.log.store.read_small_file(names.QUORUM_STATE, _STATE_MAX)
+        return None if data is None else _decode_quorum_state(data, self.directory)
 
     def _read_entries(self) -> list[Entry]:
         log = self.log

@@ -63,14 +63,14 @@ class Subscribers:
             if commit.offset < self._end:
                 commit = Commit(self._end, commit.records[self._end - commit.offset :], commit.next_offset)
             self._cache_commit(commit)
-        self._broadcast(self._commit_message(commit))
+        self._broadcast(self._build_committed_message(commit))
         self._retry_waiting_subscribers()
 
     def announce_leader(self, leader: int) -> None:
         """Tell all subscribers which node leads the quorum (-1: unknown), if that has changed."""
         if leader != self._leader:
             self._leader = leader
-            self._broadcast(self._commit_message(Commit(self._end, [], self._end)))
+            self._broadcast(self._build_committed_message(Commit(self._end, [], self._end)))
         if self._early:
             self._retry_waiting_subscribers()
 
@@ -80,7 +80,7 @@ class Subscribers:
             Committed(offset=self._end, next_offset=self._end, records=[], leader=self._leader, lane_lost=True)
         )
 
-    def _commit_message(self, commit: Commit, known_end: int = -1) -> Committed:
+    def _build_committed_message(self, commit: Commit, known_end: int = -1) -> Committed:
         return Committed(
             offset=commit.offset,
             next_offset=commit.next_offset,
@@ -170,9 +170,9 @@ class Subscribers:
         first, *more = (
             self._commits_since(from_offset) if recent else [Commit(0, self._image(), self._end, snapshot=True)]
         )
-        lane.reply(request, self._pack_if_supported(lane, self._commit_message(first, known_end=self._end)))
+        lane.reply(request, self._pack_if_supported(lane, self._build_committed_message(first, known_end=self._end)))
         for commit in more:
-            lane.tell(self._pack_if_supported(lane, self._commit_message(commit)))
+            lane.tell(self._pack_if_supported(lane, self._build_committed_message(commit)))
 
     def _commits_since(self, from_offset: int) -> list[Commit]:
         """The recent commits from this offset on, at least one; merged where each record's offset stays clear."""

@@ -31,10 +31,10 @@ def tiering_switch_records(
     if _CHECKED.isdisjoint(changed):
         return []
     topic = image.topic_by_id(topic_id)
-    before = image.configs_of("topic", topic.name) if topic is not None else {}
+    before = image.config_overrides("topic", topic.name) if topic is not None else {}
     own = {key: value for key, value in {**before, **changed}.items() if value is not None}
     if is_true(own.get(TIERED)):
-        _check_settings({**image.defaults, **own})
+        _check_tiered_topic_configs({**image.defaults, **own})
         if topic_id in image.tiers:
             return []
         _check_nodes_have_store(image)
@@ -62,11 +62,11 @@ def tier_removed_records(image: MetadataImage, tier_id: str) -> list[MetadataRec
     return [TierRemoved(tier_id=tier_id)] if tier_id in image.tier_removals else []
 
 
-def check_defaults(image: MetadataImage, changes: Sequence[ConfigChanged]) -> None:
+def check_no_tiered_topic_compacted(image: MetadataImage, changes: Sequence[ConfigChanged]) -> None:
     """Raises ``InvalidConfigError`` if these settings of brokers would make a tiered topic a compacted one."""
     if any(change.key == TOPIC_CONFIGS[POLICY].broker and "compact" in (change.value or "") for change in changes):
         for name in (image.topics[topic_id].name for topic_id in image.tiers):
-            if POLICY not in image.configs_of("topic", name):
+            if POLICY not in image.config_overrides("topic", name):
                 raise InvalidConfigError(f"the tiered topic {name!r} cannot be compacted: set its {POLICY} first")
 
 
@@ -82,7 +82,7 @@ def _check_nodes_have_store(image: MetadataImage) -> None:
         )
 
 
-def _check_settings(configs: Mapping[str, str]) -> None:
+def _check_tiered_topic_configs(configs: Mapping[str, str]) -> None:
     if "compact" in configs.get(POLICY, ""):
         raise InvalidConfigError(f"a compacted topic cannot be tiered: {TIERED}=true needs {POLICY}=delete")
     for local_key, total_key in RETENTIONS.items():

@@ -29,8 +29,8 @@ from ..metadata.image import (
     TopicCreated,
     TopicDeleted,
 )
-from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
-from ..settings.group_settings import group_ranges
+from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, validate_topic_name
+from ..settings.group_settings import group_setting_ranges
 from ..settings.sections import GroupsSection
 from . import features, mirrors, tiers
 from .configs import GroupLimits, validate_new_topic_configs
@@ -52,7 +52,7 @@ class Defaults(msgspec.Struct, frozen=True, kw_only=True):
     partitions_max: int = 2_000
     voters: int = 1
     ignores_case: bool = False
-    groups: GroupLimits = msgspec.field(default_factory=lambda: group_ranges(GroupsSection()))
+    groups: GroupLimits = msgspec.field(default_factory=lambda: group_setting_ranges(GroupsSection()))
 
 
 def _check_name_available(image: MetadataImage, name: str, internal: bool, ignores_case: bool) -> None:
@@ -78,7 +78,7 @@ def create_topic(
     A replication factor of 0 means three, or the number of registered nodes if that is smaller. Only internal topics
     and the configured default may use it. Nodes that are away now count, too: the factor never grows later.
     """
-    check_name(wanted.name)
+    validate_topic_name(wanted.name)
     _check_name_available(image, wanted.name, internal, defaults.ignores_case)
     configs = validate_new_topic_configs(image, wanted.configs)
     if wanted.assignments:
@@ -188,7 +188,7 @@ def _place_replicas(image: MetadataImage, partitions: int, factor: int) -> list[
     """Replicas on live nodes, and on others only if the factor needs them (they follow once they are back)."""
     _check_replication_factor(image, factor)
     takers = [node for node in image.brokers if not image.is_cordoned(node)]
-    live = [node for node in takers if image.is_eligible(node)]
+    live = [node for node in takers if image.is_eligible_for_isr(node)]
     if factor > len(takers) or not live:
         drained = min(image.brokers.keys() - set(takers))
         raise InvalidReplicationFactorError(
@@ -205,14 +205,14 @@ def _place_replicas(image: MetadataImage, partitions: int, factor: int) -> list[
 
 
 def _check_replication_factor(image: MetadataImage, factor: int) -> None:
-    if factor < 1 and any(map(image.is_eligible, image.brokers)):
+    if factor < 1 and any(map(image.is_eligible_for_isr, image.brokers)):
         raise InvalidReplicationFactorError("Replication factor must be larger than 0, or -1 to use the default value.")
     if factor > len(image.brokers):
         raise InvalidReplicationFactorError(
             f"Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be "
             f"reached because only {len(image.brokers)} broker(s) are registered"
         )
-    if not any(map(image.is_eligible, image.brokers)):
+    if not any(map(image.is_eligible_for_isr, image.brokers)):
         raise InvalidReplicationFactorError("no broker is there that could lead a partition")
 
 
@@ -230,7 +230,7 @@ def _new_partition_records(
 ) -> list[MetadataRecord]:
     records: list[MetadataRecord] = []
     for partition, replicas in enumerate(assigned, first):
-        isr = [node for node in replicas if image.is_eligible(node)]
+        isr = [node for node in replicas if image.is_eligible_for_isr(node)]
         if not isr:
             raise InvalidReplicaAssignmentError(f"none of the brokers {replicas} of partition {partition} is there")
         records.append(

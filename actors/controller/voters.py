@@ -58,7 +58,7 @@ def nodes_to_follow(
     return likely + (others[first:] + others[:first])[:OTHERS_ASKED]
 
 
-def load(data_dir: Path, files: Files | None = None) -> Addresses:
+def load_voter_addresses(data_dir: Path, files: Files | None = None) -> Addresses:
     """The voters that were saved last; empty if the file is missing or damaged, which leaves ``cluster.voters``."""
     path = data_dir / NAME
     try:
@@ -71,7 +71,7 @@ def load(data_dir: Path, files: Files | None = None) -> Addresses:
         return {}
 
 
-def save(data_dir: Path, voters: Mapping[int, tuple[str, int]], files: Files | None = None) -> None:
+def save_voter_addresses(data_dir: Path, voters: Mapping[int, tuple[str, int]], files: Files | None = None) -> None:
     """Save the voters for the next start. If the disk refuses, only this file is missing then."""
     path = data_dir / NAME
     try:

@@ -48,8 +48,8 @@ from ..messages import (
 )
 from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
-from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
-from ..rules.offsets_topic import coordinator_socket, index_socket
+from ..metadata.features import GROUP_VERSION, MIGRATING, all_nodes_support_level
+from ..rules.offsets_topic import coordinator_socket_name, group_index_socket_name
 from ..runtime.cluster.topics import Topics
 from ..runtime.loop.pacer import Line
 from ..runtime.specs import GroupSpec
@@ -59,7 +59,7 @@ from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .machine import GroupMachine, Request
 from .share import ShareGroup
-from .stored import LARGE_GROUP, GroupStore, Stored, assemble_group_records, unpack
+from .stored import LARGE_GROUP, GroupStore, Stored, assemble_group_records, unpack_stored_records
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -101,9 +101,11 @@ class CoordinatorShell(StateLogShell):
                 async with asyncio.timeout(MEET_NODE_S):
                     await self._met_node.wait()
         end = await self.fence_other_writers(spec.group)
-        index = await self.dial(index_socket(spec.topic_id, spec.partition), self.on_message)
+        index = await self.dial_same_epoch_actor(
+            group_index_socket_name(spec.topic_id, spec.partition), self.on_message
+        )
         await self._load_group(spec.group, index, end)
-        self.listen(coordinator_socket(spec.group))
+        self.listen(coordinator_socket_name(spec.group))
 
     def on_node_lane(self) -> None:
         """Let the upkeep begin."""
@@ -119,7 +121,7 @@ class CoordinatorShell(StateLogShell):
         machine = GroupMachine(group, self.config.groups, may_describe)
         store, gone = await self._restore_from_index(index, machine, end)
         if isinstance(machine.membership, (ConsumerGroup, ShareGroup)):
-            await self._wait_for_topics(machine)
+            await self._wait_for_topic_metadata(machine)
         idle_s = self.config.groups.idle_exit_ms / 1000
         service = GroupService(
             self.system,
@@ -135,7 +137,7 @@ class CoordinatorShell(StateLogShell):
         )
         service.start(upkeep=UPKEEP in self.spec.configs)
         self.service = service
-        if self._kafka_format or store.began_to_migrate:
+        if self._kafka_format or store.has_kafka_format_records:
             service.migrate_to_kafka_format()
         if gone := gone + self._gone:
             service.on_topics_deleted(gone)
@@ -149,20 +151,20 @@ class CoordinatorShell(StateLogShell):
         at, gone = 0, list[str]()
         while at >= 0:
             read = await self.request_or_exit(index, ReadGroup(group=machine.group, end=end, at=at), GroupRead)
-            for record, is_pending in unpack(read.records):
+            for record, is_pending in unpack_stored_records(read.records):
                 (pending if is_pending else settled).append(record)
             at, gone = read.next, read.gone
             machine.expiry_delay.until = self.loop.time() + read.keep_s
             machine.surplus_since_ms = read.surplus_since_ms
 
-        def restore() -> GroupStore:
-            machine.restore(assemble_group_records(settled), assemble_group_records(pending))
+        def restore_group_state() -> GroupStore:
+            machine.restore_from_records(assemble_group_records(settled), assemble_group_records(pending))
             return GroupStore(pending + settled)
 
-        steps = run_in_thread(restore, long=len(settled) + len(pending) > LARGE_GROUP)
-        return await Line(self.system.pacer, self.loop).run(steps), gone
+        steps = run_in_thread(restore_group_state, long=len(settled) + len(pending) > LARGE_GROUP)
+        return await Line(self.system.pacer, self.loop).run_job(steps), gone
 
-    async def _wait_for_topics(self, machine: GroupMachine) -> None:
+    async def _wait_for_topic_metadata(self, machine: GroupMachine) -> None:
         self.topics.start()
         try:
             async with asyncio.timeout(max(0.1, self.start_deadline - self.loop.time())):
@@ -174,10 +176,10 @@ class CoordinatorShell(StateLogShell):
     def _apply_latest_metadata(self, machine: GroupMachine) -> dict[str, tuple[str, int]]:
         """Give the machine the newest settings, and return the newest topics."""
         image = self.topics.image
-        machine.configure(image.configs_of("group", machine.group))
-        machine.migrates = all_support(image, GROUP_VERSION, MIGRATING)
+        machine.apply_group_configs(image.config_overrides("group", machine.group))
+        machine.migrates = all_nodes_support_level(image, GROUP_VERSION, MIGRATING)
         machine.partitions = image.partition_count
-        return self.topics.partitions
+        return self.topics.topic_ids_and_partition_counts
 
     # The group
 

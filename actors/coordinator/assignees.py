@@ -5,7 +5,7 @@ from __future__ import annotations
 from logeion.console.progress import Member
 
 from ..messages import Assignee
-from ..rules.consumer_protocol import read_assigned_topics
+from ..rules.consumer_protocol import decode_assigned_topics
 from .records import ClassicValue, MemberValue, SavedMember
 
 # Clients choose their ids. A member id differs from others at its end.
@@ -17,7 +17,7 @@ def list_classic_assignees(head: ClassicValue) -> list[Assignee]:
     if not head.assigned or head.protocol_type != "consumer":
         return []
     return [
-        Assignee(_make_member(saved.member_id, saved), read_assigned_topics(saved.assignment), by_name=True)
+        Assignee(_make_member(saved.member_id, saved), decode_assigned_topics(saved.assignment), by_name=True)
         for saved in head.members
     ]
 

@@ -7,7 +7,7 @@ A group rebalances in these steps:
    answer waits.
 3. When all have joined, or at the rebalance timeout, ``_begin_generation`` raises the generation, enters COMPLETING and
    answers the joins. One member is the group's leader, and gets all subscriptions.
-4. That client computes the assignments. Its ``sync`` stores them, enters STABLE and answers the parked syncs.
+4. That client computes the assignments. Its ``handle_sync_group`` stores them, enters STABLE and answers the parked syncs.
 
 The state changes here at once. The answers are sent only when the records made before them are committed (``Step``).
 So no client ever sees a state that the log does not hold. A refused append is sent again; after a doubtful one the
@@ -39,7 +39,9 @@ REBALANCING = errors.RebalanceInProgressError.code
 INCONSISTENT = errors.InconsistentGroupProtocolError.code
 
 
-def check_member(members: Container[str], static: Mapping[str, str], member_id: str, instance_id: str | None) -> int:
+def member_error_code(
+    members: Container[str], static: Mapping[str, str], member_id: str, instance_id: str | None
+) -> int:
     """The error code for a request with these ids; 0 for a member. ``static`` has the member of each instance id."""
     owner = member_id if instance_id is None else static.get(instance_id)
     if owner is None or owner not in members:
@@ -86,9 +88,9 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     def refuse_parked_requests(self, code: int, step: Step) -> None:
         """Answer the requests that the member still waits for."""
         if self.joining is not None:
-            step.reply(self.joining, m.GroupJoined(code=code, member_id=self.member_id))
+            step.queue_reply(self.joining, m.GroupJoined(code=code, member_id=self.member_id))
         if self.syncing is not None:
-            step.reply(self.syncing, m.GroupSynced(code=code))
+            step.queue_reply(self.syncing, m.GroupSynced(code=code))
         self.joining = self.syncing = None
 
     def protocol_metadata(self, protocol: str | None) -> bytes:
@@ -124,19 +126,19 @@ class ClassicGroup:
 
     # Join ---------------------------------------------------------------------------------------------------------
 
-    def join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
+    def handle_join_group(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         """Handle a JoinGroup. ``fresh_id`` is an unused member id, in case the request needs one."""
         code = self._join_error_code(request)
         if code:
-            step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
+            step.queue_reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
         if request.member_id:
             self._join_known_member(token, request, now, step)
         elif request.instance_id is not None:
-            self._join_static(token, request, now, fresh_id, step)
+            self._join_static_member(token, request, now, fresh_id, step)
         elif request.require_member_id:
             self.add_pending_member(fresh_id, now.mono + request.session_timeout_ms / 1000)
-            step.reply(token, m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
+            step.queue_reply(token, m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
         else:
             self._add_member(token, request, fresh_id, now, step)
 
@@ -162,9 +164,9 @@ class ClassicGroup:
         if request.instance_id is None and self.pending.pop(request.member_id, None) is not None:
             self._add_member(token, request, request.member_id, now, step)
             return
-        code = check_member(self.members, self.static, request.member_id, request.instance_id)
+        code = member_error_code(self.members, self.static, request.member_id, request.instance_id)
         if code:
-            step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
+            step.queue_reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
         member = self.members[request.member_id]
         same = member.protocols == request.protocols
@@ -173,14 +175,14 @@ class ClassicGroup:
         ):
             # The member lost the answer to its join, or it reconnected. Its generation is still the current one.
             self._renew_session(member, now)
-            step.reply(token, self._join_response(member))
+            step.queue_reply(token, self._join_response(member))
         else:
             if self.state is not State.PREPARING:
                 same = self._same_subscription(member.protocols[0].metadata, request.protocols[0].metadata)
                 self._record_rebalance_cause("rejoined" if same else "resubscribed", member, step, request.reason)
-            self._rejoin(token, member, request, now, step)
+            self._park_join_and_rebalance(token, member, request, now, step)
 
-    def _join_static(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
+    def _join_static_member(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         assert request.instance_id is not None
         old_id = self.static.get(request.instance_id)
         if old_id is None:
@@ -210,10 +212,10 @@ class ClassicGroup:
             answer = self._join_response(member, skip=leads and request.can_skip_assignment)
             if leads and not request.can_skip_assignment:
                 answer = msgspec.structs.replace(answer, leader=old_leader, members=[])
-            step.reply(token, answer)
+            step.queue_reply(token, answer)
         else:
             self._record_rebalance_cause("joined", member, step, request.reason)
-            self._rejoin(token, member, request, now, step)
+            self._park_join_and_rebalance(token, member, request, now, step)
 
     def _same_subscription(self, before: bytes, now: bytes) -> bool:
         """Whether two subscriptions name the same topics.
@@ -237,13 +239,15 @@ class ClassicGroup:
             self.static[member.instance_id] = member_id
         self._joined_during_delay = True
         self._record_rebalance_cause("joined", member, step, request.reason)
-        self._rejoin(token, member, request, now, step)
+        self._park_join_and_rebalance(token, member, request, now, step)
 
-    def _rejoin(self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step) -> None:
+    def _park_join_and_rebalance(
+        self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step
+    ) -> None:
         self._update_member(member, request)
         if member.joining is not None:
             # The same member joins again on another connection; its first request must not stay unanswered.
-            step.reply(member.joining, m.GroupJoined(code=REBALANCING, member_id=member.member_id))
+            step.queue_reply(member.joining, m.GroupJoined(code=REBALANCING, member_id=member.member_id))
         member.joining = token
         self._renew_session(member, now)
         if self.state is State.PREPARING:
@@ -262,7 +266,7 @@ class ClassicGroup:
         """Begin a rebalance. Members that wait for an assignment are told to join again."""
         for member in self.members.values():
             if member.syncing is not None:
-                step.reply(member.syncing, m.GroupSynced(code=REBALANCING))
+                step.queue_reply(member.syncing, m.GroupSynced(code=REBALANCING))
                 member.syncing = None
                 self._renew_session(member, now)
         self.unsynced.clear()
@@ -323,7 +327,7 @@ class ClassicGroup:
         self._write_group_record(now, step)
         for member in present:
             assert member.joining is not None
-            step.reply(member.joining, self._join_response(member))
+            step.queue_reply(member.joining, self._join_response(member))
             member.joining = None
             self._renew_session(member, now)
 
@@ -357,7 +361,7 @@ class ClassicGroup:
 
     # Sync, heartbeat, leave -----------------------------------------------------------------------------------------
 
-    def sync(self, token: Token, request: m.SyncGroup, now: Now, step: Step) -> None:
+    def handle_sync_group(self, token: Token, request: m.SyncGroup, now: Now, step: Step) -> None:
         code = self.check_member_generation(request.member_id, request.instance_id, request.generation)
         if not code and self.state is State.PREPARING:
             code = REBALANCING
@@ -366,16 +370,16 @@ class ClassicGroup:
         ):
             code = INCONSISTENT
         if code:
-            step.reply(token, m.GroupSynced(code=code))
+            step.queue_reply(token, m.GroupSynced(code=code))
             return
         member = self.members[request.member_id]
         self.unsynced.discard(member.member_id)
         self._renew_session(member, now)
         if self.state is State.STABLE:
-            step.reply(token, self._sync_response(member))
+            step.queue_reply(token, self._sync_response(member))
             return
         if member.syncing is not None:
-            step.reply(member.syncing, m.GroupSynced(code=REBALANCING))
+            step.queue_reply(member.syncing, m.GroupSynced(code=REBALANCING))
         member.syncing = token
         if member.member_id == self.leader:
             for other in self.members.values():
@@ -384,14 +388,14 @@ class ClassicGroup:
             self._write_group_record(now, step)
             for other in self.members.values():
                 if other.syncing is not None:
-                    step.reply(other.syncing, self._sync_response(other))
+                    step.queue_reply(other.syncing, self._sync_response(other))
                     other.syncing = None
                     self._renew_session(other, now)
 
     def _sync_response(self, member: ClassicMember) -> m.GroupSynced:
         return m.GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
 
-    def heartbeat(self, request: m.HeartbeatGroup, now: Now) -> int:
+    def handle_heartbeat(self, request: m.HeartbeatGroup, now: Now) -> int:
         code = self.check_member_generation(request.member_id, request.instance_id, request.generation)
         if not code:
             self._renew_session(self.members[request.member_id], now)
@@ -399,7 +403,7 @@ class ClassicGroup:
                 code = REBALANCING
         return code
 
-    def leave(self, request: m.LeaveGroup, now: Now, step: Step) -> m.GroupLeft:
+    def handle_leave_group(self, request: m.LeaveGroup, now: Now, step: Step) -> m.GroupLeft:
         results = [
             msgspec.structs.replace(each, code=self._remove_leaving_member(each, step)) for each in request.members
         ]
@@ -417,7 +421,7 @@ class ClassicGroup:
             return 0
         else:
             member_id = leaving.member_id
-            code = check_member(self.members, self.static, member_id, leaving.instance_id)
+            code = member_error_code(self.members, self.static, member_id, leaving.instance_id)
             if code:
                 return code
         self._record_rebalance_cause("left", self.members[member_id], step, leaving.reason)
@@ -470,13 +474,13 @@ class ClassicGroup:
 
     def check_member_generation(self, member_id: str, instance_id: str | None, generation: int) -> int:
         """The error code for a request of this member and generation; 0 if the request is valid."""
-        code = check_member(self.members, self.static, member_id, instance_id)
+        code = member_error_code(self.members, self.static, member_id, instance_id)
         if not code and generation != self.generation:
             known = generation >= 0 and generation == self.members[member_id].behind
             code = 0 if known else ILLEGAL_GENERATION
         return code
 
-    def check_commit(self, member_id: str, instance_id: str | None, generation: int, now: Now) -> int:
+    def validate_offset_commit(self, member_id: str, instance_id: str | None, generation: int, now: Now) -> int:
         """The error code for a commit; 0 if it is valid. A valid commit counts as a heartbeat."""
         if generation < 0 and (self.state is State.EMPTY or (not member_id and instance_id is None)):
             return 0 if self.state is State.EMPTY else UNKNOWN_MEMBER
@@ -528,7 +532,7 @@ class ClassicGroup:
                 self._record_rebalance_cause("late", member, step)
                 self._remove_member(member, step)
             self._rebalance_after_removal(now, step)
-        for when in self._deadlines():
+        for when in self._pending_deadlines():
             self._wake_at(when)
 
     def _on_join_timeout(self, now: Now, step: Step) -> None:
@@ -541,7 +545,7 @@ class ClassicGroup:
             self._initial_limit = None
         self._begin_generation(now, step)
 
-    def _deadlines(self) -> list[float]:
+    def _pending_deadlines(self) -> list[float]:
         waits = [member.expires for member in self.members.values() if not member.has_parked_request]
         waits.extend(self.pending.values())
         if self.state is State.PREPARING:
@@ -562,7 +566,7 @@ class ClassicGroup:
         )
         step.records.append(GroupRecord(GroupKey(self.group), value))
 
-    def replay(self, value: ClassicValue) -> None:
+    def replay_group_record(self, value: ClassicValue) -> None:
         """Take over a generation from the log; ``on_loaded`` starts the clocks when the whole log is read."""
         self.generation = value.generation
         self.protocol_type, self.protocol, self.leader = value.protocol_type, value.protocol, value.leader

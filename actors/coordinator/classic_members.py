@@ -16,12 +16,12 @@ from .. import messages as m
 from ..rules.consumer_protocol import (
     PROTOCOL_TYPE,
     Subscription,
-    read_subscription,
+    decode_subscription,
+    encode_assignment,
     topic_ids_to_names,
     topic_names_to_ids,
-    write_assignment,
 )
-from .classic import INCONSISTENT, REBALANCING, UNKNOWN_MEMBER, check_member
+from .classic import INCONSISTENT, REBALANCING, UNKNOWN_MEMBER, member_error_code
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
 from .step import Known, Now, Step
@@ -35,7 +35,7 @@ def replaces_last_consumer_member(group: ConsumerGroup, request: m.JoinGroup) ->
     return all(member.is_classic for name, member in group.members.items() if name != holder)
 
 
-def join(
+def handle_join_group(
     group: ConsumerGroup, request: m.JoinGroup, known: Known, now: Now, fresh_id: str, step: Step
 ) -> m.GroupJoined:
     """Handle a JoinGroup. ``known`` has every topic of the metadata image; ``fresh_id`` is an unused member id."""
@@ -44,11 +44,11 @@ def join(
         group.pending[fresh_id] = now.mono + request.session_timeout_ms / 1000
         group.wake_at(group.pending[fresh_id])
         return m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id)
-    subscription = Subscription(0, []) if code else read_subscription(request.protocols[0].metadata)
+    subscription = Subscription(0, []) if code else decode_subscription(request.protocols[0].metadata)
     # An unknown id may have been given out a moment ago. But a member that still holds partitions has been removed from
     # the group, and has to give them up first.
     if not code and request.member_id and (request.instance_id is not None or subscription.owned):
-        code = check_member(group.members, group.static, request.member_id, request.instance_id)
+        code = member_error_code(group.members, group.static, request.member_id, request.instance_id)
     if code:
         return m.GroupJoined(code=code, member_id=request.member_id)
     group.pending.pop(request.member_id, None)
@@ -68,7 +68,7 @@ def join(
     if changed:
         group.record_rebalance_cause("joined" if fresh else "resubscribed", member, step, request.reason)
         group.recompute_assignment(known, now, step)
-    _reconcile(group, member, subscription, known)
+    _reconcile_assignment(group, member, subscription, known)
     member.expires = now.mono + member.session_timeout_ms / 1000
     # By then the member must have asked for its assignment, and given up what it has to.
     member.due = now.mono + member.rebalance_timeout_ms / 1000
@@ -96,7 +96,7 @@ def _join_error_code(group: ConsumerGroup, request: m.JoinGroup) -> int:
     if not supported:
         return INCONSISTENT
     try:
-        read_subscription(request.protocols[0].metadata)
+        decode_subscription(request.protocols[0].metadata)
     except ValueError:
         return INCONSISTENT
     is_new = request.member_id not in group.members and request.instance_id not in group.static
@@ -117,7 +117,9 @@ def _add_member(group: ConsumerGroup, request: m.JoinGroup, member_id: str, step
     return member
 
 
-def _reconcile(group: ConsumerGroup, member: ConsumerMember, subscription: Subscription, known: Known) -> None:
+def _reconcile_assignment(
+    group: ConsumerGroup, member: ConsumerMember, subscription: Subscription, known: Known
+) -> None:
     """Move the member towards its target.
 
     The member has given up all partitions that its request does not name: it joins only after that.
@@ -133,7 +135,7 @@ def _reconcile(group: ConsumerGroup, member: ConsumerMember, subscription: Subsc
 
 
 def _check_member_generation(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> int:
-    code = check_member(group.members, group.static, member_id, instance_id)
+    code = member_error_code(group.members, group.static, member_id, instance_id)
     if code:
         return code
     member = group.members[member_id]
@@ -142,7 +144,7 @@ def _check_member_generation(group: ConsumerGroup, member_id: str, instance_id: 
     return errors.IllegalGenerationError.code if generation != member.epoch else 0
 
 
-def sync(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
+def handle_sync_group(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
     """Handle a SyncGroup: tell the member what it may consume."""
     code = _check_member_generation(group, request.member_id, request.instance_id, request.generation)
     if code:
@@ -156,12 +158,12 @@ def sync(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
         return m.GroupSynced(code=REBALANCING)
     if not member.revoking:
         member.due = math.inf
-    version = read_subscription(protocol.metadata).version
-    assignment = write_assignment(version, topic_ids_to_names(member.owned, group.topics))
+    version = decode_subscription(protocol.metadata).version
+    assignment = encode_assignment(version, topic_ids_to_names(member.owned, group.topics))
     return m.GroupSynced(protocol_type=PROTOCOL_TYPE, protocol=protocol.name, assignment=assignment)
 
 
-def heartbeat(group: ConsumerGroup, request: m.HeartbeatGroup, now: Now) -> int:
+def handle_heartbeat(group: ConsumerGroup, request: m.HeartbeatGroup, now: Now) -> int:
     """The error code for a heartbeat. The member is told to join again when its assignment has to change."""
     code = _check_member_generation(group, request.member_id, request.instance_id, request.generation)
     if not code:
@@ -188,14 +190,14 @@ def _renew_session(group: ConsumerGroup, member: ConsumerMember, now: Now) -> No
     group.wake_at(member.expires)
 
 
-def leave(group: ConsumerGroup, request: m.LeaveGroup, known: Known, now: Now, step: Step) -> m.GroupLeft:
+def handle_leave_group(group: ConsumerGroup, request: m.LeaveGroup, known: Known, now: Now, step: Step) -> m.GroupLeft:
     """Handle a LeaveGroup, for members of either protocol; the instance id alone can name a static one (KIP-345)."""
     results, left = [], False
     for leaving in request.members:
         member_id = leaving.member_id
         if not member_id and leaving.instance_id is not None:
             member_id = group.static.get(leaving.instance_id, "")
-        code = check_member(group.members, group.static, member_id, leaving.instance_id)
+        code = member_error_code(group.members, group.static, member_id, leaving.instance_id)
         if not code:
             group.record_rebalance_cause("left", group.members[member_id], step, leaving.reason)
             group.remove_member(group.members[member_id], now, step)

@@ -7,7 +7,7 @@ given to its new owner only when the old owner has reported that it gave the par
 A group rebalances in these steps, while its members go on consuming the partitions that they keep:
 
 1. Members, subscriptions or topics change. ``_compute_target_assignment`` raises the group epoch and runs the assignor.
-2. At a member's next heartbeat, ``_reconcile`` revokes the partitions that are not in the member's target. The member
+2. At a member's next heartbeat, ``_reconcile_assignment`` revokes the partitions that are not in the member's target. The member
    must report within its rebalance timeout that it has released them, or it is removed.
 3. Then ``advance_member_epoch`` raises the member's epoch. Each heartbeat gives it the free partitions of its target.
 
@@ -94,17 +94,17 @@ class ConsumerGroup:
 
     # Heartbeat ------------------------------------------------------------------------------------------------------
 
-    def heartbeat(
+    def handle_heartbeat(
         self, request: ConsumerHeartbeat, known: Known, now: Now, fresh_id: str, step: Step
     ) -> ConsumerHeartbeatAnswered:
-        """Answer a heartbeat that ``check_heartbeat`` has let pass. Raises ``KafkaError``, and then changes nothing.
+        """Answer a heartbeat that ``validate_heartbeat_request`` has let pass. Raises ``KafkaError``, and then changes nothing.
 
         ``known`` has every topic of the metadata image. ``fresh_id`` is for a member that brings no id (v0).
         """
         if request.member_epoch in (LEAVE, LEAVE_STATIC):
-            return self._leave(request, known, now, step)
+            return self._handle_leave_heartbeat(request, known, now, step)
         joined = request.member_epoch == JOIN
-        member = self._join(request, fresh_id, step) if joined else self._validate_member(request)
+        member = self._join_member(request, fresh_id, step) if joined else self._validate_member(request)
         before = self.stored_fields(member)
         new_principal, member.principal = member.principal != request.principal, request.principal
         if self._update_member(member, request) or joined:
@@ -112,7 +112,7 @@ class ConsumerGroup:
             self.recompute_assignment(known, now, step)
         elif new_principal and member.subscribed_regex:
             self.on_topics_changed(known, now, step)
-        self._reconcile(member, request.owned, now)
+        self._reconcile_assignment(member, request.owned, now)
         member.expires = now.mono + self.settings.consumer_session_timeout_ms / 1000
         self.wake_at(member.expires)
         if joined or self.stored_fields(member) != before:
@@ -127,7 +127,7 @@ class ConsumerGroup:
             assignment=group_by_topic(member.owned) if full or not member.confirmed else None,
         )
 
-    def _join(self, request: ConsumerHeartbeat, fresh_id: str, step: Step) -> ConsumerMember:
+    def _join_member(self, request: ConsumerHeartbeat, fresh_id: str, step: Step) -> ConsumerMember:
         member_id = request.member_id or fresh_id
         if request.instance_id is not None:
             holder = self.static.get(request.instance_id)
@@ -190,7 +190,9 @@ class ConsumerGroup:
             f"the request has member epoch {request.member_epoch}, but the member has {member.epoch}"
         )
 
-    def _leave(self, request: ConsumerHeartbeat, known: Known, now: Now, step: Step) -> ConsumerHeartbeatAnswered:
+    def _handle_leave_heartbeat(
+        self, request: ConsumerHeartbeat, known: Known, now: Now, step: Step
+    ) -> ConsumerHeartbeatAnswered:
         member_id = request.member_id
         if request.instance_id is not None:
             member_id = self.static.get(request.instance_id, "")
@@ -268,7 +270,7 @@ class ConsumerGroup:
 
     def _topics_by_member(self, known: Known) -> dict[str, set[str]]:
         self.patterns.retain_only(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
-        return {m.member_id: self._member_topics(m, known) for m in self.members.values()}
+        return {m.member_id: self._member_subscribed_topics(m, known) for m in self.members.values()}
 
     def _compute_target_assignment(self, wanted: Mapping[str, set[str]], known: Known, now: Now, step: Step) -> None:
         self.topics = {name: known[name] for names in wanted.values() for name in names}
@@ -280,7 +282,7 @@ class ConsumerGroup:
             self.targets,
         )
         self.assignment_epoch = self.group_epoch
-        step.records.append(GroupRecord(GroupKey(self.group), self._record_value(now)))
+        step.records.append(GroupRecord(GroupKey(self.group), self._to_record_value(now)))
 
     def on_topics_changed(self, known: Known, now: Now, step: Step) -> None:
         """Compute a new target if topics of this group were created, deleted, given more partitions or denied."""
@@ -288,16 +290,16 @@ class ConsumerGroup:
             return
         wanted = self._topics_by_member(known)
         topics = {name: known[name] for names in wanted.values() for name in names}
-        if topics != self.topics or (self.may_describe is not None and self._has_denied_target(wanted)):
+        if topics != self.topics or (self.may_describe is not None and self._assigns_unauthorized_topic(wanted)):
             step.causes.append(RebalanceCaused(group=self.group, generation=self.group_epoch, cause="topics"))
             self._compute_target_assignment(wanted, known, now, step)
 
-    def _has_denied_target(self, wanted: Mapping[str, set[str]]) -> bool:
+    def _assigns_unauthorized_topic(self, wanted: Mapping[str, set[str]]) -> bool:
         """Whether a member's target has a topic that only other members may still describe."""
         names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
         return any(names.get(partition[0]) not in wanted[m] for m in wanted for partition in self.targets.get(m, ()))
 
-    def _member_topics(self, member: ConsumerMember, known: Known) -> set[str]:
+    def _member_subscribed_topics(self, member: ConsumerMember, known: Known) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
         if member.subscribed_regex:
             names |= self._describable_topics(member, self.patterns.matching_topics(member.subscribed_regex, known))
@@ -316,7 +318,7 @@ class ConsumerGroup:
         votes = Counter(member.assignor for member in self.members.values() if member.assignor is not None)
         return max(sorted(votes), key=lambda name: votes[name]) if votes else DEFAULT
 
-    def _reconcile(self, member: ConsumerMember, reported: list[TopicPartitions] | None, now: Now) -> None:
+    def _reconcile_assignment(self, member: ConsumerMember, reported: list[TopicPartitions] | None, now: Now) -> None:
         """Move the member towards its target: first it gives up, then it reaches the epoch, then it takes what is
         free."""
         if member.revoking:
@@ -354,21 +356,21 @@ class ConsumerGroup:
                 held |= other.owned | other.revoking
         return partitions - held
 
-    def check_commit(self, member_id: str, epoch: int, offsets: Collection[OffsetToCommit]) -> int:
+    def validate_offset_commit(self, member_id: str, epoch: int, offsets: Collection[OffsetToCommit]) -> int:
         """The error code for a commit of this member and epoch; 0 if the commit is valid.
 
         A commit of an older epoch is valid if the member has held the partitions since then (KIP-1251).
         """
         if epoch < 0 and not self.members:
             return 0
-        code = self.check_member(member_id, epoch)
+        code = self.member_epoch_error_code(member_id, epoch)
         member = self.members.get(member_id)
         if member is None or member.left or epoch > member.epoch:
             return code
         held = all(member.has_held_since((offset.topic_id, offset.partition), epoch) for offset in offsets)
         return 0 if held else code
 
-    def check_member(self, member_id: str, epoch: int) -> int:
+    def member_epoch_error_code(self, member_id: str, epoch: int) -> int:
         """The error code for a request of this member in this epoch; 0 if the member is in that epoch."""
         member = self.members.get(member_id)
         if member is None:
@@ -414,9 +416,9 @@ class ConsumerGroup:
 
     def write_member_record(self, member: ConsumerMember, step: Step) -> None:
         """Write the member's record to the log."""
-        step.records.append(GroupRecord(MemberKey(self.group, member.member_id), member.record_value()))
+        step.records.append(GroupRecord(MemberKey(self.group, member.member_id), member.to_record_value()))
 
-    def _record_value(self, now: Now) -> ConsumerValue:
+    def _to_record_value(self, now: Now) -> ConsumerValue:
         return ConsumerValue(
             group_epoch=self.group_epoch,
             assignment_epoch=self.assignment_epoch,
@@ -426,7 +428,7 @@ class ConsumerGroup:
             topics=self.topics,
         )
 
-    def replay(self, value: ConsumerValue) -> None:
+    def replay_group_record(self, value: ConsumerValue) -> None:
         self.group_epoch, self.assignment_epoch = value.group_epoch, value.assignment_epoch
         self.assignor, self.topics = value.assignor, value.topics
         self.targets = {member: to_partition_set(lists) for member, lists in value.targets.items()}
@@ -454,7 +456,7 @@ class ConsumerGroup:
                 member.due = now.mono + member.rebalance_timeout_ms / 1000
             self.wake_at(min(member.expires, member.due))
 
-    def tombstones(self) -> list[GroupRecord]:
+    def tombstone_records(self) -> list[GroupRecord]:
         return [GroupRecord(MemberKey(self.group, m), None) for m in self.members] + [
             GroupRecord(GroupKey(self.group), None)
         ]
@@ -477,7 +479,7 @@ class ConsumerGroup:
         )
 
 
-def check_heartbeat(request: ConsumerHeartbeat) -> None:
+def validate_heartbeat_request(request: ConsumerHeartbeat) -> None:
     """Raises ``KafkaError`` for a heartbeat that no group could accept."""
     if request.member_epoch < LEAVE_STATIC:
         raise errors.InvalidRequestError(f"member epoch {request.member_epoch} is not valid")

@@ -69,7 +69,7 @@ class GroupService(Component):
         super().__init__(system.loop)
         self.machine = machine
         self.leaving: bool = False
-        self._state = machine.list_entry().state if machine.exists else "Empty"
+        self._state = machine.to_list_groups_entry().state if machine.exists else "Empty"
         self._system = system
         self._writer, self._index, self._store = writer, index, store
         self._went_idle, self._on_state, self._on_event = went_idle, on_state, on_event
@@ -96,7 +96,7 @@ class GroupService(Component):
 
     def now(self) -> Now:
         """The machine's clock and the wall's. The first stands still in a stall, so that no member expires by that."""
-        return Now(self._alarm.time() - self._stalled_s, self._system.now_ms())
+        return Now(self._alarm.check_stall_and_get_time() - self._stalled_s, self._system.now_ms())
 
     def start(self, *, upkeep: bool = False) -> None:
         """Start the clocks of the loaded group; requests may come now. With ``upkeep`` it ends once it is idle."""
@@ -115,9 +115,9 @@ class GroupService(Component):
             reason = f"{WAITING_MAX} requests wait at this coordinator; ask again later"
             lane.reply(request, m.Refused(code=errors.CoordinatorLoadInProgressError.code, reason=reason))
         else:
-            self._deciding.add(self._handle(lane, request, message))
+            self._deciding.add_job(self._handle_request(lane, request, message))
 
-    def _handle(self, lane: Lane, request: int, message: Request | m.ListGroups) -> Steps[None]:
+    def _handle_request(self, lane: Lane, request: int, message: Request | m.ListGroups) -> Steps[None]:
         """Let the machine decide a request, and carry out the decision."""
         if self.leaving:
             reason = "this coordinator is idle and about to end; ask for the next one"
@@ -125,7 +125,7 @@ class GroupService(Component):
             return
         if isinstance(message, m.ListGroups):
             # A list is no use of the group, so it does not keep an idle Coordinator running.
-            listed = m.GroupsListed(groups=[self.machine.list_entry()] if self.machine.exists else [])
+            listed = m.GroupsListed(groups=[self.machine.to_list_groups_entry()] if self.machine.exists else [])
             # After a refusal the gateway lists the entry of the index.
             lane.reply(request, self._writer.refusal or listed)
             return
@@ -145,7 +145,7 @@ class GroupService(Component):
         if isinstance(message, m.FetchOffsets) and self.machine.offsets.is_any_in_doubt(message.partitions):
             self._referred[token] = message
         decide = partial(self.machine.handle, token, message, now, self._new_member_id(message))
-        self.apply_step((yield from run_in_thread(decide, long=self.machine.may_take_long(message))))
+        self.append_records_and_reply((yield from run_in_thread(decide, long=self.machine.may_take_long(message))))
         if isinstance(message, (m.JoinGroup, m.LeaveGroup)):
             self._report_state_change()
         if isinstance(message, m.DeleteGroup) and not self.machine.exists:
@@ -157,25 +157,27 @@ class GroupService(Component):
         """Take over the topics that ``newest`` returns when the earlier decisions are made."""
         if not self._topics_due:
             self._topics_due = True
-            self._deciding.add(self._apply_newest_topics(newest))
+            self._deciding.add_job(self._apply_newest_topics(newest))
 
     def _apply_newest_topics(self, newest: Callable[[], Known]) -> Steps[None]:
         self._topics_due = False
         topics = newest()
         yield from self.machine.prematch_topic_patterns(topics)
         decide = partial(self.machine.on_topics_changed, topics, self.now())
-        self.apply_step((yield from run_in_thread(decide, long=self.machine.may_take_long())))
+        self.append_records_and_reply((yield from run_in_thread(decide, long=self.machine.may_take_long())))
 
     def on_topics_deleted(self, topic_ids: list[str]) -> None:
         """Drop the positions in these deleted topics."""
-        self._deciding.add(self._drop_positions(topic_ids))
+        self._deciding.add_job(self._drop_offsets_of_deleted_topics(topic_ids))
 
-    def _drop_positions(self, topic_ids: list[str]) -> Steps[None]:
+    def _drop_offsets_of_deleted_topics(self, topic_ids: list[str]) -> Steps[None]:
         decide = partial(self.machine.on_topics_deleted, set(topic_ids))
-        self.apply_step((yield from run_in_thread(decide, long=len(self.machine.offsets.committed) > MANY)))
+        self.append_records_and_reply(
+            (yield from run_in_thread(decide, long=len(self.machine.offsets.committed) > MANY))
+        )
 
     def _report_state_change(self, *, written: bool = False) -> None:
-        state = self.machine.list_entry().state
+        state = self.machine.to_list_groups_entry().state
         if state != self._state and (self.machine.exists or written):
             self._state = state
             self._on_state(state)
@@ -186,7 +188,7 @@ class GroupService(Component):
             return f"{message.instance_id or message.client_id}-{self._system.new_id()}"
         return self._system.new_id() if isinstance(message, m.ConsumerHeartbeat) else ""
 
-    def apply_step(self, step: Step) -> None:
+    def append_records_and_reply(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
         for cause in step.causes:
             self._on_event(cause)
@@ -194,21 +196,21 @@ class GroupService(Component):
             self._on_event(step.expired)
         if step.records and type(step.records[-1].key) is not OffsetKey:
             self._report_state_change(written=True)
-        self._line.add(self._write_and_reply(step))
+        self._line.add_job(self._write_and_reply(step))
         if step.pending is not None:
             self._resolve_in_doubt_later()
         self._set_timer()
 
     def _write_and_reply(self, step: Step) -> Steps[None]:
         if step.records:
-            self._writer.write((yield from self._encode_records(step.records)))
+            self._writer.append_records((yield from self._encode_records(step.records)))
             if {type(record.key) for record in step.records} != {OffsetKey}:
                 self._membership_batch = self._writer.made
         if (pending := step.pending) is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.
             yield from self._write_migrated_records()
             records = yield from self._encode_records(pending.records)
-            self._writer.write(records, pending.transaction, partial(self._mark_refused, pending.token))
+            self._writer.append_records(records, pending.transaction, partial(self._mark_refused, pending.token))
         for token, reply in step.replies:
             self._writer.call_when_committed(
                 partial(self._send_reply, token, reply), partial(self._reply_while_write_held, token, reply)
@@ -258,7 +260,7 @@ class GroupService(Component):
     def _resolve_in_doubt_later(self) -> None:
         if self.machine.offsets.in_doubt and not self._settling:
             self._settling = True
-            self._line.add(self._start_in_doubt_timer(dict(self.machine.offsets.in_doubt)))
+            self._line.add_job(self._start_in_doubt_timer(dict(self.machine.offsets.in_doubt)))
 
     def _start_in_doubt_timer(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
@@ -282,11 +284,11 @@ class GroupService(Component):
 
     def migrate_to_kafka_format(self) -> None:
         """Rewrite the group's msgpack records, and write Kafka's format from now on. A second call does nothing."""
-        self._line.add(self._write_migrated_records())
+        self._line.add_job(self._write_migrated_records())
 
     def _write_migrated_records(self) -> Steps[None]:
         for stored in self._store.migrate_to_kafka_format():
-            self._writer.write([part.to_record() for part in stored])
+            self._writer.append_records([part.to_record() for part in stored])
             yield None
 
     def _encode_records(self, records: list[GroupRecord]) -> Steps[list[Record]]:
@@ -305,20 +307,20 @@ class GroupService(Component):
 
     def _set_timer(self) -> None:
         # Without the microsecond, rounding could make the alarm too early again and again.
-        self._alarm.set(self.machine.deadline + self._stalled_s + 1e-6)
+        self._alarm.set_deadline(self.machine.deadline + self._stalled_s + 1e-6)
 
     def _on_stall(self, seconds: float) -> None:
         self._stalled_s += seconds
 
     def _on_timer(self) -> None:
-        self._deciding.add(self._process_timeouts(self.now()))
+        self._deciding.add_job(self._process_timeouts(self.now()))
 
     def _process_timeouts(self, now: Now) -> Steps[None]:
         """``now`` is when the timer went off: heartbeats that have come since then still wait in the line."""
         if now.mono < self.machine.deadline:
             self._set_timer()
         else:
-            self.apply_step(
+            self.append_records_and_reply(
                 (yield from run_in_thread(partial(self.machine.on_timer, now), long=self.machine.may_take_long()))
             )
 
@@ -327,14 +329,14 @@ class GroupService(Component):
         if self.leaving:
             return
         rest = self._touched + self._idle_s - self.loop.time()
-        if rest > 0 or not self.machine.idle:
-            backoff_s = min(self.loop.time() - self._began, self._grace_s) if not self.machine.idle else 0.0
+        if rest > 0 or not self.machine.has_no_members:
+            backoff_s = min(self.loop.time() - self._began, self._grace_s) if not self.machine.has_no_members else 0.0
             self.call_later(
                 max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.add_call, self._stop_if_idle
             )
             return
         self.leaving = True
-        self.apply_step(self.machine.expire_offsets(self.now()))
+        self.append_records_and_reply(self.machine.expire_offsets(self.now()))
         self._stop_when_drained()
 
     def _stop_when_drained(self) -> None:

@@ -38,7 +38,7 @@ _decoder: msgspec.msgpack.Decoder[list[Stored]] = msgspec.msgpack.Decoder(list[S
 class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
     """Each group's newest record of each key, in the order of the groups' names.
 
-    A compressed group that changes stays uncompressed until ``compress``. So a replay compresses each group once.
+    A compressed group that changes stays uncompressed until ``compress_group_records``. So a replay compresses each group once.
     """
 
     def __init__(self) -> None:
@@ -74,7 +74,7 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         records = self._groups.get(group)
         if records is None or isinstance(records, tuple):
             if len(self._new) >= NEW_GROUPS:
-                self.compress(self._new.popleft())
+                self.compress_group_records(self._new.popleft())
             self._new.append(group)
             if records is None:
                 self._names.add(group)
@@ -99,7 +99,7 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         if len(self._groups) < NEW_GROUPS or header.attributes or len(batch) > DEFERRED_BYTES:
             return False
         data = bytes(batch)
-        if (group := _find_only_group(data, header.count)) is None:
+        if (group := _sole_group_in_batch(data, header.count)) is None:
             return False
         earlier = self._groups.get(group, ())
         if not isinstance(earlier, tuple) or len(earlier) >= DEFERRED_BATCHES:
@@ -125,7 +125,7 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
                     records[stored.key] = stored
         return {key: stored for key, stored in records.items() if stored.value is not None}
 
-    def compress(self, group: str) -> None:
+    def compress_group_records(self, group: str) -> None:
         """Compress the group's records, if it exists."""
         records = self._groups.get(group)
         if isinstance(records, dict) and len(records) <= COMPRESSED_RECORDS_MAX:
@@ -139,7 +139,7 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         self._names.remove(group)
 
 
-def _find_only_group(batch: bytes, records: int) -> str | None:
+def _sole_group_in_batch(batch: bytes, records: int) -> str | None:
     """The group of the first key, if its name occurs once for each record. A Coordinator writes only its own group."""
     if (before := _BEFORE_GROUP.match(batch, HEADER_SIZE)) is None:
         return None

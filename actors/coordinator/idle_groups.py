@@ -14,7 +14,7 @@ from functools import lru_cache
 import msgspec
 
 from logeion.log.steps import Steps
-from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt
+from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
 
 from ..settings.sections import GroupsSection
 from .classic import ClassicGroup
@@ -86,19 +86,19 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
         else:
             times.append(time_ms)
             topic_ids.add(record.extra.hex())
-    machine.restore(assemble_group_records(others), assemble_group_records(pending))
+    machine.restore_from_records(assemble_group_records(others), assemble_group_records(pending))
     times += [value.commit_time_ms for value in machine.offsets.committed.values()]
-    group, entry, runs, left_ms = machine.membership, machine.list_entry(), UNKNOWN, 0
+    group, entry, runs, left_ms = machine.membership, machine.to_list_groups_entry(), UNKNOWN, 0
     if isinstance(group, (ClassicGroup, ConsumerGroup)):
         epoch = group.generation if isinstance(group, ClassicGroup) else group.group_epoch
         runs, left_ms = ONCE if epoch <= _EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
-        if runs == ONCE and machine.idle and max(times, default=0) > left_ms:
+        if runs == ONCE and machine.has_no_members and max(times, default=0) > left_ms:
             runs = UNKNOWN  # it has committed after its only run with members
     traits = _shared_traits(
         group_type=entry.group_type,
         state="Empty" if group is None and (times or others) else entry.state,
         protocol_type=entry.protocol_type,
-        has_members=not machine.idle,
+        has_members=not machine.has_no_members,
         has_pending=bool(pending),
         has_msgpack=any(is_msgpack(record.key) for record in others),
         runs=runs,
@@ -115,7 +115,7 @@ def max_idle_groups(settings: GroupsSection) -> int:
 
 
 class Survey:
-    """One pass over all groups, at the time ``now_ms``. Call ``add`` for each, and then ``choose_surplus_groups``.
+    """One pass over all groups, at the time ``now_ms``. Call ``add_group`` for each, and then ``choose_surplus_groups``.
 
     Each of the offsets topic's ``partitions`` has an equal share of the limits.
     """
@@ -133,7 +133,7 @@ class Survey:
         self._idle: list[tuple[bool, int, int, str, Summary]] = []
         self._recent: list[tuple[int, str, Summary]] = []
 
-    def add(self, group: str, summary: Summary) -> None:
+    def add_group(self, group: str, summary: Summary) -> None:
         """Count this group."""
         if summary.in_use:
             return
@@ -142,7 +142,7 @@ class Survey:
             if len(self._recent) > self._recent_max:
                 _, group, summary = heapq.heappop(self._recent)
                 self.unlisted[group] = summary
-        elif is_receipt(group) or group.startswith(REDRIVE_PREFIX):
+        elif is_receipt_group(group) or group.startswith(REDRIVE_PREFIX):
             self.unlisted[group] = summary
         else:
             self._count += _group_weight(summary)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from logeion.log.steps import Steps, T, run_in_thread
 from logeion.wire.batch import BatchHeader
-from logeion.wire.markers import read_marker, skip_markers
+from logeion.wire.markers import read_txn_marker, skip_to_last_marker
 from logeion.wire.records import decode_batch_records
 
 from ..messages import (
@@ -73,7 +73,7 @@ class GroupIndex:
         self._pending = Pending()
         # The decoded positions of the groups that have not changed since the last listing.
         self._listed: dict[str, GroupPositions] = {}
-        self.watch: GroupWatch = GroupWatch(self._read_positions)
+        self.watch: GroupWatch = GroupWatch(self._cached_group_offsets)
         self.on_change: Callable[[], None] | None = None
         """Set after the replay. From then on, changed groups are watched. Called when one without members changes."""
         # The groups whose members the present batch changes.
@@ -84,7 +84,7 @@ class GroupIndex:
 
         Compaction leaves a day of markers, which may be a million for one processor.
         """
-        return at if self._pending else skip_markers(data, at)
+        return at if self._pending else skip_to_last_marker(data, at)
 
     def apply_batch(self, batch: memoryview, header: BatchHeader) -> list[str]:
         """Take over one batch. Returns a message for each record that was skipped.
@@ -93,7 +93,7 @@ class GroupIndex:
         """
         if header.is_control:
             # Compaction keeps a marker for a day longer than its records.
-            marker = read_marker(batch, header) if self._pending.has_open_transaction(header.producer_id) else None
+            marker = read_txn_marker(batch, header) if self._pending.has_open_transaction(header.producer_id) else None
             if marker is not None:
                 self.end_transaction(header.producer_id, marker.commit)
             return []
@@ -107,7 +107,7 @@ class GroupIndex:
         while self._regrouped:
             group = self._regrouped.pop()
             if self.watch.lacks_recent_assignees(group) and len(self._committed_records(group)) <= LARGE_GROUP:
-                self.watch.record_recent_assignees(self._decode_positions(group))
+                self.watch.record_recent_assignees(self._decode_group_offsets(group))
         return skipped
 
     def apply_record(self, record: Stored, producer_id: int | None = None) -> None:
@@ -124,14 +124,15 @@ class GroupIndex:
                 self._regrouped.add(group)
         if self.on_change is not None and group not in self.watch.groups and record.value is not None:
             # The old offsets show what a returning group has missed.
-            self.watch.add(
-                group, self._decode_positions(group) if len(self._committed_records(group)) <= PAGE_RECORDS else None
+            self.watch.watch_group(
+                group,
+                self._decode_group_offsets(group) if len(self._committed_records(group)) <= PAGE_RECORDS else None,
             )
         self._invalidate_group_caches(group)
         self.groups.mark_recently_written(group)
         records = self.groups.mutable_records(group)
         if producer_id is not None:
-            self._pending.add(producer_id, group, record)
+            self._pending.add_transactional_write(producer_id, group, record)
             return
         if group in self._pending:
             self._pending.supersede_writes(group, record)
@@ -171,14 +172,14 @@ class GroupIndex:
 
     def read_only_machine(self, group: str) -> GroupMachine:
         """The group's machine as the log has it. It may only be read, not changed."""
-        return self._restore_machine(
+        return self._restore_group_machine(
             group, self._committed_records(group), self._pending.records_of_group(group).values()
         )
 
-    def _restore_machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
+    def _restore_group_machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
         machine = GroupMachine(group, self.settings)
         machine.expiry_delay.until = self.expiry_delay.until
-        machine.restore(assemble_group_records(settled), assemble_group_records(pending))
+        machine.restore_from_records(assemble_group_records(settled), assemble_group_records(pending))
         return machine
 
     def fetch_offsets(self, request: FetchOffsets) -> OffsetsFetched:
@@ -190,7 +191,7 @@ class GroupIndex:
                 key for partition in request.partitions for key in stored_key_variants(OffsetKey(group, *partition))
             ]
             found = [{key: records[key] for key in keys if key in records} for records in found]
-        offsets = self._restore_machine(group, found[0].values(), found[1].values()).offsets
+        offsets = self._restore_group_machine(group, found[0].values(), found[1].values()).offsets
         return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
 
     def run_group_read(self, group: str, read: Callable[[], T]) -> Steps[T]:
@@ -239,9 +240,9 @@ class GroupIndex:
                     self._invalidate_group_caches(group)
                     self._drop_if_empty(group)
                     continue
-                survey.add(group, summary)
+                survey.add_group(group, summary)
                 if not summary.in_use:
-                    self.groups.compress(group)
+                    self.groups.compress_group_records(group)
 
     def _is_chosen_and_unchanged(self, group: str, chosen: Mapping[str, Summary]) -> bool:
         """Whether the survey has chosen the group, and the group has not changed since."""
@@ -259,9 +260,11 @@ class GroupIndex:
             summary = yield from self._summarise_group(group)
             may_return = summary.traits.runs != ONCE and not summary.is_idle(now_ms)
             if summary.traits.has_members or (may_return and len(self.watch.groups) < EMPTY_GROUPS_MAX):
-                self.watch.add(group)
+                self.watch.watch_group(group)
 
-    def list_live_positions(self, request: ListPositions, running: Collection[str], now: Now) -> Steps[PositionsListed]:
+    def list_active_group_offsets(
+        self, request: ListPositions, running: Collection[str], now: Now
+    ) -> Steps[PositionsListed]:
         """The answer during the first survey: the groups that are ``running``, are watched, or have written last."""
         live = set()
         for group in sorted({*running, *self.watch.groups, *self.groups.latest}):
@@ -269,16 +272,16 @@ class GroupIndex:
                 summary = yield from self._summarise_group(group)
                 if summary.traits.state != "Dead" and not summary.is_idle(now.wall_ms):
                     live.add(group)
-        page = yield from self.list_positions(request, now.mono, live)
+        page = yield from self.list_group_offsets(request, now.mono, live)
         return replace(page, complete=False)
 
-    def list_positions(
+    def list_group_offsets(
         self, request: ListPositions, now: float, among: Iterable[str] | None = None
     ) -> Steps[PositionsListed]:
         """The answer to the request, with the groups' histories at this monotonic time."""
         if request.only is not None:
-            only = yield from self._read_positions(request.only)
-            return PositionsListed(groups=[self.watch.add_history(only, now)] if only else [])
+            only = yield from self._cached_group_offsets(request.only)
+            return PositionsListed(groups=[self.watch.with_progress_history(only, now)] if only else [])
         after = request.after
         if request.watched:
             among = self.watch.list_notable_groups()
@@ -297,20 +300,20 @@ class GroupIndex:
                 continue
             if records >= PAGE_RECORDS:
                 return PositionsListed(groups=found, more=True, left_out=left_out)
-            if positions := (yield from self._read_positions(group)):
-                found.append(self.watch.add_history(positions, now))
+            if positions := (yield from self._cached_group_offsets(group)):
+                found.append(self.watch.with_progress_history(positions, now))
                 records += _positions_page_weight(found[-1])
                 if found[-1].histories:
                     yield None
         return PositionsListed(groups=found, left_out=left_out)
 
-    def _read_positions(self, group: str) -> Steps[GroupPositions | None]:
+    def _cached_group_offsets(self, group: str) -> Steps[GroupPositions | None]:
         if group not in self._listed and group in self.groups:
-            self._listed[group] = yield from self.run_group_read(group, partial(self._decode_positions, group))
+            self._listed[group] = yield from self.run_group_read(group, partial(self._decode_group_offsets, group))
             yield None
         return self._listed.get(group)
 
-    def _decode_positions(self, group: str) -> GroupPositions:
+    def _decode_group_offsets(self, group: str) -> GroupPositions:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
         assignees: list[Assignee] = []
         for record in assemble_group_records(self._committed_records(group)):

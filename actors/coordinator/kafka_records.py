@@ -69,27 +69,27 @@ def owning_record_key(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
     return GroupKey(key.group)
 
 
-def split_record(record: GroupRecord) -> list[Part]:
+def split_into_kafka_records(record: GroupRecord) -> list[Part]:
     """The parts of a record. A tombstone has none."""
     match record.key, record.value:
         case OffsetKey() as key, OffsetValue() as saved:
             value = kafka.OffsetCommit(saved.offset, saved.leader_epoch, saved.metadata, saved.commit_time_ms)
             return [Part(kafka.OfPartition(key.group, key.topic, key.partition), value, bytes.fromhex(saved.topic_id))]
         case GroupKey(group), ClassicValue() as classic:
-            return [_split_classic(group, classic)]
+            return [_classic_group_to_kafka(group, classic)]
         case GroupKey(group), ConsumerValue() as consumer:
-            return _split_consumer(group, consumer)
+            return _consumer_group_to_kafka(group, consumer)
         case MemberKey(group, member_id), MemberValue() as member:
-            return _split_member(kafka.OfMember(group, member_id), member)
+            return _consumer_member_to_kafka(kafka.OfMember(group, member_id), member)
         case GroupKey(group), ShareValue(group_epoch, topics):
             return [Part(kafka.OfGroup(group), kafka.ShareGroupMetadata(group_epoch), msgspec.msgpack.encode(topics))]
         case MemberKey(group, member_id), ShareMemberValue() as worker:
-            return [_split_share_member(kafka.OfMember(group, member_id), worker)]
+            return [_share_member_to_kafka(kafka.OfMember(group, member_id), worker)]
     return []
 
 
-def join_parts(parts: Sequence[Part]) -> Value | None:
-    """The value that ``split_record`` made these parts of, or None if a part is missing."""
+def merge_kafka_records(parts: Sequence[Part]) -> Value | None:
+    """The value that ``split_into_kafka_records`` made these parts of, or None if a part is missing."""
     first = parts[0].value
     if type(first) is kafka.OffsetCommit:
         return OffsetValue(
@@ -102,21 +102,21 @@ def join_parts(parts: Sequence[Part]) -> Value | None:
     if type(first) is kafka.ShareGroupMetadata:
         return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]))
     if type(first) is kafka.ShareMemberMetadata:
-        return _join_share_member(first, parts[0].extra)
+        return _share_member_from_kafka(first, parts[0].extra)
     of = {type(part.value): part for part in parts}
     if kafka.GroupMetadata in of:
-        return _join_classic(of[kafka.GroupMetadata])
+        return _classic_group_from_kafka(of[kafka.GroupMetadata])
     if kafka.ConsumerGroupMetadata in of and kafka.TargetMetadata in of:
-        return _join_consumer(of[kafka.ConsumerGroupMetadata], of[kafka.TargetMetadata].value, parts)
+        return _consumer_group_from_kafka(of[kafka.ConsumerGroupMetadata], of[kafka.TargetMetadata].value, parts)
     if kafka.MemberMetadata in of and kafka.CurrentAssignment in of:
-        return _join_member(of[kafka.MemberMetadata].value, of[kafka.CurrentAssignment])
+        return _consumer_member_from_kafka(of[kafka.MemberMetadata].value, of[kafka.CurrentAssignment])
     return None
 
 
 def validate_part(part: Part) -> None:
-    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``join_parts`` could not read this part's ``extra``."""
+    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``merge_kafka_records`` could not read this part's ``extra``."""
     if type(part.value) in (kafka.GroupMetadata, kafka.ShareGroupMetadata, kafka.ShareMemberMetadata):
-        join_parts([part])
+        merge_kafka_records([part])
     elif type(part.value) is kafka.ConsumerGroupMetadata:
         msgspec.msgpack.decode(part.extra, type=_ConsumerExtra)
 
@@ -124,7 +124,7 @@ def validate_part(part: Part) -> None:
 # Classic groups
 
 
-def _split_classic(group: str, value: ClassicValue) -> Part:
+def _classic_group_to_kafka(group: str, value: ClassicValue) -> Part:
     members, extras = [], []
     for member in value.members:
         chosen = next((offered.metadata for offered in member.protocols if offered.name == value.protocol), b"")
@@ -138,7 +138,7 @@ def _split_classic(group: str, value: ClassicValue) -> Part:
     return Part(kafka.OfGroup(group), metadata, msgspec.msgpack.encode(_ClassicExtra(value.assigned, extras)))
 
 
-def _join_classic(part: Part) -> ClassicValue:
+def _classic_group_from_kafka(part: Part) -> ClassicValue:
     value: kafka.GroupMetadata = part.value
     extra = msgspec.msgpack.decode(part.extra, type=_ClassicExtra)
     return ClassicValue(
@@ -169,7 +169,7 @@ def _to_saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedM
 # Consumer groups (KIP-848)
 
 
-def _split_consumer(group: str, value: ConsumerValue) -> list[Part]:
+def _consumer_group_to_kafka(group: str, value: ConsumerValue) -> list[Part]:
     key, extra = kafka.OfGroup(group), msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics))
     parts = [Part(key, kafka.ConsumerGroupMetadata(value.group_epoch), extra)]
     for member_id, topics in value.targets.items():
@@ -178,7 +178,7 @@ def _split_consumer(group: str, value: ConsumerValue) -> list[Part]:
     return [*parts, Part(key, kafka.TargetMetadata(value.assignment_epoch, value.time_ms))]
 
 
-def _join_consumer(head: Part, target: kafka.TargetMetadata, parts: Sequence[Part]) -> ConsumerValue:
+def _consumer_group_from_kafka(head: Part, target: kafka.TargetMetadata, parts: Sequence[Part]) -> ConsumerValue:
     extra = msgspec.msgpack.decode(head.extra, type=_ConsumerExtra)
     return ConsumerValue(
         group_epoch=head.value.epoch,
@@ -198,7 +198,7 @@ def _to_topic_partitions(topics: list[kafka.Partitions]) -> list[TopicPartitions
     return [TopicPartitions(topic_id=topic.topic_id, partitions=list(topic.partitions)) for topic in topics]
 
 
-def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
+def _consumer_member_to_kafka(key: kafka.OfMember, value: MemberValue) -> list[Part]:
     protocols = [kafka.ClassicProtocol(protocol.name, protocol.metadata) for protocol in value.protocols]
     classic = kafka.ClassicMemberMetadata(1, value.session_timeout_ms, protocols) if protocols else None
     metadata = convert_struct(value, kafka.MemberMetadata, classic=classic)
@@ -219,7 +219,7 @@ def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
     return [Part(key, metadata), Part(key, current, value.member_epoch.to_bytes(4, signed=True) if value.left else b"")]
 
 
-def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
+def _consumer_member_from_kafka(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
     current: kafka.CurrentAssignment = part.value
     left, classic = current.member_epoch == LEAVE_STATIC, metadata.classic
     since = {
@@ -246,11 +246,11 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
 # Share groups (KIP-932). The assignments follow from the subscriptions, so Kafka's records for them are not written.
 
 
-def _split_share_member(key: kafka.OfMember, value: ShareMemberValue) -> Part:
+def _share_member_to_kafka(key: kafka.OfMember, value: ShareMemberValue) -> Part:
     metadata = convert_struct(value, kafka.ShareMemberMetadata)
     return Part(key, metadata, msgspec.msgpack.encode((value.member_epoch, value.previous_epoch)))
 
 
-def _join_share_member(metadata: kafka.ShareMemberMetadata, extra: bytes) -> ShareMemberValue:
+def _share_member_from_kafka(metadata: kafka.ShareMemberMetadata, extra: bytes) -> ShareMemberValue:
     member_epoch, previous_epoch = msgspec.msgpack.decode(extra, type=tuple[int, int])
     return convert_struct(metadata, ShareMemberValue, member_epoch=member_epoch, previous_epoch=previous_epoch)

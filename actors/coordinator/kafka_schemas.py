@@ -10,7 +10,7 @@ from typing import Annotated, NamedTuple
 
 from logeion.wire.errors import EncodeError, MalformedError
 from logeion.wire.fields import Bytes, Int8, Int32, Int64, String, Struct, Tagged, Uuid
-from logeion.wire.stored import decode_stored, encode_stored
+from logeion.wire.stored import decode_internal_topic_struct, encode_internal_topic_struct
 
 
 class OfGroup(Struct):
@@ -183,7 +183,7 @@ _BY_VALUE = {kind.value: kind for kind in KINDS}
 
 def encode_key(kind: Kind, key: AnyKey) -> bytes:
     """The bytes of a key. Raises ``EncodeError`` if a string is too long."""
-    return kind.number.to_bytes(2) + encode_stored(key, 0, False)
+    return kind.number.to_bytes(2) + encode_internal_topic_struct(key, 0, False)
 
 
 def encode_record(key: AnyKey, value: Struct) -> tuple[bytes, bytes]:
@@ -192,7 +192,9 @@ def encode_record(key: AnyKey, value: Struct) -> tuple[bytes, bytes]:
     named = encode_key(kind, key)
     for version in kind.versions:
         try:
-            return named, version.to_bytes(2) + encode_stored(value, version, version >= kind.flexible_since)
+            return named, version.to_bytes(2) + encode_internal_topic_struct(
+                value, version, version >= kind.flexible_since
+            )
         except EncodeError:
             continue
     raise EncodeError(f"no version of {type(value).__name__} can hold this value")
@@ -220,7 +222,7 @@ def decode_key(key: bytes) -> tuple[Kind, AnyKey]:
     kind = _BY_NUMBER.get(key[:2])
     if kind is None:
         raise MalformedError(f"record type {int.from_bytes(key[:2])} is unknown")
-    return kind, decode_stored(kind.key, key, 0, False, 2)
+    return kind, decode_internal_topic_struct(kind.key, key, 0, False, 2)
 
 
 def decode_value(kind: Kind, value: bytes) -> Struct:
@@ -228,4 +230,4 @@ def decode_value(kind: Kind, value: bytes) -> Struct:
     version = int.from_bytes(value[:2])
     if version not in kind.versions:
         raise MalformedError(f"version {version} of {kind.value.__name__} is unknown")
-    return decode_stored(kind.value, value, version, version >= kind.flexible_since, 2)
+    return decode_internal_topic_struct(kind.value, value, version, version >= kind.flexible_since, 2)

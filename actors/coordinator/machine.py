@@ -18,7 +18,7 @@ from logeion.wire import errors
 from .. import messages as m
 from ..rules.expiry_delay import ExpiryDelay
 from ..rules.topic_patterns import Patterns
-from ..settings.group_settings import settings_for
+from ..settings.group_settings import effective_group_settings
 from ..settings.sections import GroupsSection
 from . import classic_members, consumer, migration
 from .classic import INCONSISTENT, UNKNOWN_MEMBER, ClassicGroup
@@ -36,7 +36,7 @@ from .records import (
     ShareMemberValue,
     ShareValue,
 )
-from .share import SHARE, ShareGroup, check_heartbeat
+from .share import SHARE, ShareGroup, validate_heartbeat_request
 from .step import Known, Now, PendingRecords, Step, Token
 
 Request = (
@@ -83,9 +83,9 @@ class GroupMachine:
         self._check_at = math.inf
         self._patterns = Patterns()
 
-    def configure(self, configs: Mapping[str, str]) -> None:
+    def apply_group_configs(self, configs: Mapping[str, str]) -> None:
         """Take over the settings of this group itself. They apply from each member's next heartbeat on."""
-        self.settings = settings_for(self._node_settings, configs)
+        self.settings = effective_group_settings(self._node_settings, configs)
         if self.membership is not None:
             self.membership.settings = self.settings
 
@@ -95,7 +95,7 @@ class GroupMachine:
         return self.membership is not None or bool(self.offsets)
 
     @property
-    def idle(self) -> bool:
+    def has_no_members(self) -> bool:
         """Whether the group has neither members nor member ids that were given out: then its process may end."""
         group = self.membership
         return group is None or not (group.members or (isinstance(group, ClassicGroup) and group.pending))
@@ -122,7 +122,7 @@ class GroupMachine:
         """Handle one request. ``fresh_id`` is an unused member id, in case the request needs one."""
         step = Step()
         if (answer := self._dispatch_request(token, request, now, fresh_id, step)) is not None:
-            step.reply(token, answer)
+            step.queue_reply(token, answer)
         self._downgrade_if_only_classic(now, step)
         return step
 
@@ -133,33 +133,33 @@ class GroupMachine:
         group = self.membership
         match request:
             case m.JoinGroup():
-                return self._join(token, request, now, fresh_id, step)
+                return self._handle_join_group(token, request, now, fresh_id, step)
             case m.ConsumerHeartbeat() | m.ShareHeartbeat():
                 try:
                     if isinstance(request, m.ShareHeartbeat):
-                        return self._share_heartbeat(request, now, step)
-                    return self._consumer_heartbeat(request, now, fresh_id, step)
+                        return self._handle_share_heartbeat(request, now, step)
+                    return self._handle_consumer_heartbeat(request, now, fresh_id, step)
                 except errors.KafkaError as error:
                     return m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
             case m.ChangeShareTopics():
                 return m.GroupAnswered(code=self._change_share_topics(request, step))
             case m.SyncGroup():
                 if isinstance(group, ClassicGroup):
-                    group.sync(token, request, now, step)
+                    group.handle_sync_group(token, request, now, step)
                     return None
                 if isinstance(group, ConsumerGroup):
-                    return classic_members.sync(group, request, now)
+                    return classic_members.handle_sync_group(group, request, now)
                 return m.GroupSynced(code=UNKNOWN_MEMBER)
             case m.HeartbeatGroup():
                 if isinstance(group, ConsumerGroup):
-                    return m.GroupAnswered(code=classic_members.heartbeat(group, request, now))
-                code = group.heartbeat(request, now) if isinstance(group, ClassicGroup) else UNKNOWN_MEMBER
+                    return m.GroupAnswered(code=classic_members.handle_heartbeat(group, request, now))
+                code = group.handle_heartbeat(request, now) if isinstance(group, ClassicGroup) else UNKNOWN_MEMBER
                 return m.GroupAnswered(code=code)
             case m.LeaveGroup():
                 if isinstance(group, ClassicGroup):
-                    return group.leave(request, now, step)
+                    return group.handle_leave_group(request, now, step)
                 if isinstance(group, ConsumerGroup):
-                    return classic_members.leave(group, request, self.topics, now, step)
+                    return classic_members.handle_leave_group(group, request, self.topics, now, step)
                 return m.GroupLeft(members=[replace(member, code=UNKNOWN_MEMBER) for member in request.members])
             case m.CommitOffsets():
                 return self._commit_offsets(token, request, now, step)
@@ -198,23 +198,23 @@ class GroupMachine:
         subscribed: frozenset[str] | None = frozenset()
         if group is None:
             idle_since = 0
-        elif self.idle:
+        elif self.has_no_members:
             idle_since = group.empty_since_ms
         else:
             subscribed = group.subscribed_topic_names()
         if not self.expiry_delay.update_remaining_delay(now.mono, now.wall_ms):
             expired = self.offsets.expired_partitions(now, idle_since_ms=idle_since, subscribed=subscribed)
             cause = f"they were unused for longer than groups.offsets_retention_ms={self.settings.offsets_retention_ms}"
-            if self._is_surplus(idle_since):
+            if self._is_chosen_for_eviction(idle_since):
                 expired, cause = list(self.offsets.committed), "there are more idle groups than groups.idle_max allows"
             if expired:
                 step.expired = m.OffsetsExpired(group=self.group, offsets=len(expired), cause=cause)
-            step.records += self.offsets.drop(expired)
-        if group is not None and self.idle and not self.offsets:
+            step.records += self.offsets.delete_with_tombstones(expired)
+        if group is not None and self.has_no_members and not self.offsets:
             self._write_tombstones(step)
         return step
 
-    def _is_surplus(self, idle_since_ms: int | None) -> bool:
+    def _is_chosen_for_eviction(self, idle_since_ms: int | None) -> bool:
         """Whether the index has chosen this group to go, and nobody has used the group since."""
         if self.surplus_since_ms is None or idle_since_ms is None or self.offsets.in_doubt:
             return False
@@ -223,7 +223,7 @@ class GroupMachine:
 
     def on_topics_deleted(self, topic_ids: Collection[str]) -> Step:
         """Drop the positions in these topics, which were deleted."""
-        return Step(records=self.offsets.drop(self.offsets.partitions_of_topics(topic_ids)))
+        return Step(records=self.offsets.delete_with_tombstones(self.offsets.partitions_of_topics(topic_ids)))
 
     def on_topics_changed(self, topics: Known, now: Now) -> Step:
         """Take over the topics of the newest metadata image. A classic group does not depend on them."""
@@ -241,18 +241,18 @@ class GroupMachine:
         for pattern in patterns:
             yield from self._patterns.match_new_topics(pattern, topics)
 
-    def restore(self, settled: Iterable[GroupRecord], pending: Iterable[GroupRecord]) -> None:
+    def restore_from_records(self, settled: Iterable[GroupRecord], pending: Iterable[GroupRecord]) -> None:
         """Take over the group's records, and the positions of open transactions."""
         for record in settled:
             self.replay(record)
         for record in pending:
-            self.offsets.apply(record, pending=True)
+            self.offsets.apply_record(record, pending=True)
 
     def replay(self, record: GroupRecord) -> None:
         """Take over one record of the log."""
         match record.key:
             case OffsetKey():
-                self.offsets.apply(record)
+                self.offsets.apply_record(record)
             case GroupKey():
                 self._replay_group(record.value)
             case MemberKey(member_id=member_id) if isinstance(record.value, ShareMemberValue):
@@ -274,9 +274,9 @@ class GroupMachine:
             case ClassicValue():
                 if not isinstance(self.membership, ClassicGroup):
                     self.membership = ClassicGroup(self.group, self.settings)
-                self.membership.replay(value)
+                self.membership.replay_group_record(value)
             case ConsumerValue():
-                self._ensure_consumer_group().replay(value)
+                self._ensure_consumer_group().replay_group_record(value)
             case ShareValue():
                 share = self._ensure_share_group()
                 share.group_epoch, share.topics = value.group_epoch, value.topics
@@ -306,7 +306,9 @@ class GroupMachine:
 
     # Requests -------------------------------------------------------------------------------------------------------
 
-    def _join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> m.GroupJoined | None:
+    def _handle_join_group(
+        self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step
+    ) -> m.GroupJoined | None:
         group = self.membership
         if isinstance(group, ShareGroup):
             return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
@@ -314,7 +316,7 @@ class GroupMachine:
             if not self.migrates and not any(member.is_classic for member in group.members.values()):
                 return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
             if not classic_members.replaces_last_consumer_member(group, request):
-                return classic_members.join(group, request, self.topics, now, fresh_id, step)
+                return classic_members.handle_join_group(group, request, self.topics, now, fresh_id, step)
             group.remove_member(group.members[group.static[request.instance_id or ""]], now, step)
             self._downgrade_if_only_classic(now, step)
             assert not isinstance(self.membership, ShareGroup)
@@ -325,14 +327,16 @@ class GroupMachine:
             if request.member_id and request.instance_id is None:
                 return m.GroupJoined(code=UNKNOWN_MEMBER, member_id=request.member_id)
             self.membership = group = ClassicGroup(self.group, self.settings)
-        group.join(token, request, now, fresh_id, step)
+        group.handle_join_group(token, request, now, fresh_id, step)
         return None
 
-    def _consumer_heartbeat(self, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step) -> m.Message:
-        consumer.check_heartbeat(request)
+    def _handle_consumer_heartbeat(
+        self, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
+    ) -> m.Message:
+        consumer.validate_heartbeat_request(request)
         group = self.membership
         if isinstance(group, ConsumerGroup):
-            return group.heartbeat(request, self.topics, now, fresh_id, step)
+            return group.handle_heartbeat(request, self.topics, now, fresh_id, step)
         if isinstance(group, ShareGroup):
             raise errors.GroupIdNotFoundError(f"{self.group} is a share group: choose another group id")
         if request.member_epoch != JOIN:
@@ -345,22 +349,22 @@ class GroupMachine:
             return self._upgrade_and_join(group, request, now, fresh_id, step)
         fresh = self._ensure_consumer_group()
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
-        return fresh.heartbeat(request, self.topics, now, fresh_id, step)
+        return fresh.handle_heartbeat(request, self.topics, now, fresh_id, step)
 
-    def _share_heartbeat(self, request: m.ShareHeartbeat, now: Now, step: Step) -> m.Message:
-        check_heartbeat(request)
+    def _handle_share_heartbeat(self, request: m.ShareHeartbeat, now: Now, step: Step) -> m.Message:
+        validate_heartbeat_request(request)
         if not isinstance(self.membership, ShareGroup):
             if self.exists:
                 raise errors.GroupIdNotFoundError(f"{self.group} is not a share group: choose another group id")
             if request.member_epoch != JOIN:
                 # The group was deleted after it had expelled this member. With this error the member joins again.
                 raise errors.UnknownMemberIdError(f"there is no group {self.group}")
-        return self._ensure_share_group().heartbeat(request, self.topics, now, step)
+        return self._ensure_share_group().handle_heartbeat(request, self.topics, now, step)
 
     def _change_share_topics(self, request: m.ChangeShareTopics, step: Step) -> int:
         if not isinstance(self.membership, ShareGroup) and (self.exists or not request.add):
             return errors.GroupIdNotFoundError.code
-        if not self.idle:
+        if not self.has_no_members:
             return errors.NonEmptyGroupError.code
         self._ensure_share_group().add_topics(request.add, self.topics, step)
         self._ensure_share_group().drop_topics(set(request.drop), step)
@@ -380,12 +384,12 @@ class GroupMachine:
             raise errors.GroupIdNotFoundError(reason) from error
         self._set_consumer_group(group)
         try:
-            return group.heartbeat(request, self.topics, now, fresh_id, step)
+            return group.handle_heartbeat(request, self.topics, now, fresh_id, step)
         finally:
             for syncing in migration.parked_sync_tokens(classic):
-                step.reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
+                step.queue_reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
             for joining, again in migration.parked_join_requests(classic):
-                step.reply(joining, classic_members.join(group, again, self.topics, now, "", step))
+                step.queue_reply(joining, classic_members.handle_join_group(group, again, self.topics, now, "", step))
 
     def _downgrade_if_only_classic(self, now: Now, step: Step) -> None:
         """Make this a classic group, if its last member of the consumer protocol is gone."""
@@ -394,7 +398,11 @@ class GroupMachine:
 
     def _commit_offsets(self, token: Token, request: m.CommitOffsets, now: Now, step: Step) -> m.OffsetsCommitted:
         transaction = request.transaction
-        code = self._check_commit(request, now) if transaction is None else self._check_transactional_commit(request)
+        code = (
+            self._validate_offset_commit(request, now)
+            if transaction is None
+            else self._check_transactional_commit(request)
+        )
         if code:
             return m.OffsetsCommitted(code=code)
         records, codes = self.offsets.commit(request.offsets, now, pending=transaction is not None)
@@ -404,12 +412,12 @@ class GroupMachine:
             step.pending = PendingRecords(token, transaction, records)
         return m.OffsetsCommitted(codes=codes)
 
-    def _check_commit(self, request: m.CommitOffsets, now: Now) -> int:
+    def _validate_offset_commit(self, request: m.CommitOffsets, now: Now) -> int:
         match self.membership:
             case ClassicGroup() as classic:
-                return classic.check_commit(request.member_id, request.instance_id, request.generation, now)
+                return classic.validate_offset_commit(request.member_id, request.instance_id, request.generation, now)
             case ConsumerGroup() as group:
-                return group.check_commit(request.member_id, request.generation, request.offsets)
+                return group.validate_offset_commit(request.member_id, request.generation, request.offsets)
             case ShareGroup():
                 return errors.GroupIdNotFoundError.code
         if request.generation < 0:
@@ -432,7 +440,7 @@ class GroupMachine:
             return errors.UnknownMemberIdError.code if self.exists else illegal
         if isinstance(group, ClassicGroup):
             return group.check_member_generation(request.member_id, request.instance_id, request.generation)
-        code = group.check_commit(request.member_id, request.generation, request.offsets)
+        code = group.validate_offset_commit(request.member_id, request.generation, request.offsets)
         return illegal if code == errors.StaleMemberEpochError.code else code
 
     def fetch_offsets(self, request: m.FetchOffsets) -> m.OffsetsFetched:
@@ -440,21 +448,21 @@ class GroupMachine:
         unknown."""
         code = 0
         if request.member_id is not None and request.member_epoch >= 0 and isinstance(self.membership, ConsumerGroup):
-            code = self.membership.check_member(request.member_id, request.member_epoch)
+            code = self.membership.member_epoch_error_code(request.member_id, request.member_epoch)
         return m.OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
 
     def _delete_group(self, step: Step) -> int:
         if not self.exists:
             return errors.GroupIdNotFoundError.code
-        if not self.idle:
+        if not self.has_no_members:
             return errors.NonEmptyGroupError.code
         self._write_tombstones(step)
         return 0
 
     def _write_tombstones(self, step: Step) -> None:
-        step.records += self.offsets.drop(self.offsets.newest_offsets)
+        step.records += self.offsets.delete_with_tombstones(self.offsets.newest_offsets)
         if isinstance(self.membership, ConsumerGroup):
-            step.records += self.membership.tombstones()
+            step.records += self.membership.tombstone_records()
         elif self.membership is not None:
             step.records.append(GroupRecord(GroupKey(self.group), None))
         self.membership = None
@@ -473,7 +481,7 @@ class GroupMachine:
         in_use = errors.GroupSubscribedToTopicError.code
         codes = [in_use if subscribed is None or topic in subscribed else 0 for topic, _ in request.partitions]
         free = [p for p, code in zip(request.partitions, codes, strict=True) if not code]
-        step.records += self.offsets.drop(free)
+        step.records += self.offsets.delete_with_tombstones(free)
         return m.OffsetsDeleted(codes=codes)
 
     def describe(self) -> m.GroupDescribed:
@@ -484,7 +492,7 @@ class GroupMachine:
             return m.GroupDescribed(group=self.group, state=ClassicState.EMPTY.value)
         return m.GroupDescribed(group=self.group, code=errors.GroupIdNotFoundError.code)
 
-    def list_entry(self) -> m.GroupEntry:
+    def to_list_groups_entry(self) -> m.GroupEntry:
         """The group's entry in a list of groups."""
         group = self.membership
         if group is None:

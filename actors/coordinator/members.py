@@ -65,7 +65,7 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
         """Whether the member has held this partition from that member epoch, or an older one, until now."""
         return self.since.get(partition, epoch + 1) <= epoch
 
-    def record_value(self) -> MemberValue:
+    def to_record_value(self) -> MemberValue:
         """The member's record for the log."""
         since = [self.since.get(partition, self.epoch) for partition in sorted(self.owned | self.revoking)]
         owned, revoking = group_by_topic(self.owned), group_by_topic(self.revoking)

@@ -10,11 +10,11 @@ from __future__ import annotations
 from ..messages import JoinGroup
 from ..rules.consumer_protocol import (
     PROTOCOL_TYPE,
-    read_assignment,
-    read_subscription,
+    decode_assignment,
+    decode_subscription,
+    encode_assignment,
     topic_ids_to_names,
     topic_names_to_ids,
-    write_assignment,
 )
 from .classic import ClassicGroup, ClassicMember
 from .consumer import ConsumerGroup
@@ -51,7 +51,7 @@ def upgrade_to_consumer_group(classic: ClassicGroup, known: Known, now: Now, ste
 def _upgrade_member(classic: ClassicGroup, old: ClassicMember, known: Known) -> ConsumerMember:
     metadata = old.protocol_metadata(classic.protocol) or old.protocols[0].metadata
     try:
-        subscription, assignment = read_subscription(metadata), read_assignment(old.assignment)
+        subscription, assignment = decode_subscription(metadata), decode_assignment(old.assignment)
     except ValueError as error:
         raise ValueError(f"the metadata of member {old.member_id} cannot be read: {error}") from error
     if assignment.user_data:
@@ -92,9 +92,9 @@ def downgrade_empty_group(group: ConsumerGroup, now: Now, step: Step) -> Classic
 
 
 def _replace_with_classic_group(group: ConsumerGroup, value: ClassicValue, now: Now, step: Step) -> ClassicGroup:
-    step.records += [*group.tombstones(), GroupRecord(GroupKey(group.group), value)]
+    step.records += [*group.tombstone_records(), GroupRecord(GroupKey(group.group), value)]
     classic = ClassicGroup(group.group, group.settings)
-    classic.replay(value)
+    classic.replay_group_record(value)
     classic.on_loaded(now)
     for member_id, until in group.pending.items():
         classic.add_pending_member(member_id, until)
@@ -116,8 +116,9 @@ def downgrade_to_classic_group(group: ConsumerGroup, now: Now, step: Step) -> Cl
         convert_struct(
             member,
             SavedMember,
-            assignment=write_assignment(
-                read_subscription(member.protocols[0].metadata).version, topic_ids_to_names(member.owned, group.topics)
+            assignment=encode_assignment(
+                decode_subscription(member.protocols[0].metadata).version,
+                topic_ids_to_names(member.owned, group.topics),
             ),
             behind=member.epoch if member.epoch < group.group_epoch else -1,
         )

@@ -17,7 +17,7 @@ from .step import Now
 
 
 class Offsets:
-    """Positions by (topic, partition). Records change them through ``apply``, live and in replay alike."""
+    """Positions by (topic, partition). Records change them through ``apply_record``, live and in replay alike."""
 
     def __init__(self, group: str, settings: GroupsSection) -> None:
         self.group = group
@@ -53,10 +53,10 @@ class Offsets:
             value = _to_offset_value(wanted, now.wall_ms)
             records.append(GroupRecord(OffsetKey(self.group, wanted.topic, wanted.partition), value))
         for record in records:
-            self.apply(record, pending=pending)
+            self.apply_record(record, pending=pending)
         return records, codes
 
-    def apply(self, record: GroupRecord, *, pending: bool = False) -> None:
+    def apply_record(self, record: GroupRecord, *, pending: bool = False) -> None:
         """Take over one record of the log. A ``pending`` record belongs to an open transaction."""
         key = record.key
         assert isinstance(key, OffsetKey)
@@ -113,7 +113,7 @@ class Offsets:
                 )
         return found
 
-    def drop(self, partitions: Iterable[tuple[str, int]]) -> list[GroupRecord]:
+    def delete_with_tombstones(self, partitions: Iterable[tuple[str, int]]) -> list[GroupRecord]:
         """Tombstones for those of ``partitions`` that have a position."""
         records = [
             GroupRecord(OffsetKey(self.group, topic, partition), None)
@@ -121,7 +121,7 @@ class Offsets:
             if (topic, partition) in self.committed or (topic, partition) in self.in_doubt
         ]
         for record in records:
-            self.apply(record)
+            self.apply_record(record)
         return records
 
     def partitions_of_topics(self, topic_ids: Collection[str]) -> list[tuple[str, int]]:

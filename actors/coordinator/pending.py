@@ -35,7 +35,7 @@ class Pending:
         """Whether this producer has written a record since its last marker."""
         return producer_id in self._keys
 
-    def add(self, producer_id: int, group: str, record: Stored) -> None:
+    def add_transactional_write(self, producer_id: int, group: str, record: Stored) -> None:
         """Take a record of this producer's open transaction."""
         writes = self._writes.setdefault(group, {}).setdefault(record.key, {})
         writes.pop(producer_id, None)

@@ -42,8 +42,10 @@ class ShareGroup:
         """The group's state by Kafka's names."""
         return "Stable" if self.members else "Empty"
 
-    def heartbeat(self, request: ShareHeartbeat, known: Known, now: Now, step: Step) -> ConsumerHeartbeatAnswered:
-        """Answer a heartbeat that ``check_heartbeat`` has let pass. Raises ``KafkaError``, and then changes nothing."""
+    def handle_heartbeat(
+        self, request: ShareHeartbeat, known: Known, now: Now, step: Step
+    ) -> ConsumerHeartbeatAnswered:
+        """Answer a heartbeat that ``validate_heartbeat_request`` has let pass. Raises ``KafkaError``, and then changes nothing."""
         member_id, epoch = request.member_id, request.member_epoch
         before = self._validate_member(request)
         if epoch == LEAVE:
@@ -154,7 +156,7 @@ class ShareGroup:
         )
 
 
-def check_heartbeat(request: ShareHeartbeat) -> None:
+def validate_heartbeat_request(request: ShareHeartbeat) -> None:
     """Raises ``InvalidRequestError`` for a heartbeat that no group could accept."""
     if not request.member_id:
         raise errors.InvalidRequestError("a member must give its own id")

@@ -43,5 +43,5 @@ class Step(msgspec.Struct):
     causes: list[RebalanceCaused] = []
     expired: OffsetsExpired | None = None
 
-    def reply(self, token: Token, message: Message) -> None:
+    def queue_reply(self, token: Token, message: Message) -> None:
         self.replies.append((token, message))

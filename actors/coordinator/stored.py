@@ -16,7 +16,7 @@ from logeion.wire.errors import EncodeError, WireError
 from logeion.wire.records import Record
 
 from . import kafka_schemas as kafka
-from .kafka_records import Part, join_parts, owning_record_key, split_record, validate_part
+from .kafka_records import Part, merge_kafka_records, owning_record_key, split_into_kafka_records, validate_part
 from .records import GroupRecord, Key, OffsetKey, decode, encode
 
 # The record header for what Kafka's schemas have no field for.
@@ -97,7 +97,7 @@ def assemble_group_records(records: Iterable[Stored]) -> list[GroupRecord]:
             parts.setdefault(owning_record_key(kind, key), []).append(
                 Part(key, kafka.decode_value(kind, stored.value), stored.extra)
             )
-    joined = [GroupRecord(key, join_parts(some)) for key, some in parts.items() if key not in whole]
+    joined = [GroupRecord(key, merge_kafka_records(some)) for key, some in parts.items() if key not in whole]
     return [*(record for record in joined if record.value is not None), *whole.values()]
 
 
@@ -111,14 +111,14 @@ class GroupStore:
             self._held.setdefault(decode_owning_key(stored.key), {})[stored.key] = stored
 
     @property
-    def began_to_migrate(self) -> bool:
+    def has_kafka_format_records(self) -> bool:
         """Whether any record of the group is in Kafka's format."""
         return any(not is_msgpack(key) for parts in self._held.values() for key in parts)
 
     def encode_changes(self, record: GroupRecord) -> list[Stored]:
         """What to append in one batch: tombstones for the keys that are no longer used, then the changed parts."""
         before = self._held.pop(record.key, {})
-        after = {stored.key: stored for stored in self._encode(record)}
+        after = {stored.key: stored for stored in self._encode_to_stored_records(record)}
         if after:
             self._held[record.key] = after
         tombstones = [Stored(key, None) for key in reversed(before) if key not in after]
@@ -127,12 +127,15 @@ class GroupStore:
             return [*tombstones, *after.values()]
         return tombstones + [stored for key, stored in after.items() if before.get(key) != stored]
 
-    def _encode(self, record: GroupRecord) -> list[Stored]:
+    def _encode_to_stored_records(self, record: GroupRecord) -> list[Stored]:
         if record.value is None:
             return []
         if self.kafka_format:
             try:
-                return [Stored(*kafka.encode_record(part.key, part.value), part.extra) for part in split_record(record)]
+                return [
+                    Stored(*kafka.encode_record(part.key, part.value), part.extra)
+                    for part in split_into_kafka_records(record)
+                ]
             except EncodeError:
                 pass  # Kafka's format cannot hold an id of 32 KiB or more, so this record stays msgpack.
         return [Stored(*encode(record))]
@@ -145,17 +148,21 @@ class GroupStore:
         old = assemble_group_records(
             part for parts in self._held.values() for part in parts.values() if is_msgpack(part.key)
         )
-        return [self.encode_changes(record) for record in old if not is_msgpack(self._encode(record)[0].key)]
+        return [
+            self.encode_changes(record)
+            for record in old
+            if not is_msgpack(self._encode_to_stored_records(record)[0].key)
+        ]
 
 
 _packed: msgspec.msgpack.Decoder[list[tuple[Stored, bool]]] = msgspec.msgpack.Decoder(list[tuple[Stored, bool]])
 
 
-def pack(records: list[tuple[Stored, bool]]) -> bytes:
+def pack_stored_records(records: list[tuple[Stored, bool]]) -> bytes:
     """Records on their way from a group index to a Coordinator, each with whether it is pending."""
     return msgspec.msgpack.encode(records)
 
 
-def unpack(data: bytes) -> list[tuple[Stored, bool]]:
-    """What ``pack`` packed."""
+def unpack_stored_records(data: bytes) -> list[tuple[Stored, bool]]:
+    """What ``pack_stored_records`` packed."""
     return _packed.decode(data)

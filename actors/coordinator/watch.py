@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from logeion.console.progress import STUCK_MS, History, Member
 from logeion.log.steps import Steps
-from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt
+from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
 
 from ..messages import Assignee, FetchGap, GroupPositions, LogEnds, OffsetsMissed
 from ..metadata.image import Key, MetadataImage
-from ..runtime.cluster.group_positions import find_offsets, find_owners
+from ..runtime.cluster.group_positions import committed_offsets_by_partition, members_by_partition
 from .assignees import TEXT_MAX
 
 STUCK_S = STUCK_MS / 1000
@@ -76,17 +76,19 @@ class _Partition:
         return now - last < STUCK_S and last - before < STUCK_S
 
     @property
-    def was_read_by_command(self) -> bool:
+    def was_read_by_cli_consumer(self) -> bool:
         return self.member is not None and self.member.is_cli_consumer
 
-    def end_standstill(self) -> None:
+    def reset_stall_tracking(self) -> None:
         self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
 
     def has_newly_missed_offsets(self, log: LogEnds) -> bool:
         """Whether offsets are gone that the last sample has neither seen committed nor counted as missed."""
         return self.committed is not None and max(self.committed, self.read_to, self.missed_to) < log.start
 
-    def count_skipped(self, committed: int | None, gaps: Iterable[FetchGap], reader: Member | None, now: float) -> int:
+    def count_skipped_deleted_offsets(
+        self, committed: int | None, gaps: Iterable[FetchGap], reader: Member | None, now: float
+    ) -> int:
         """The deleted offsets that the consumer has asked for in vain, and that its new commit has passed."""
         if committed is None or self.committed is None:
             return 0
@@ -100,22 +102,24 @@ class _Partition:
             first = max(gap.offset, self.read_to, self.missed_to)
             if is_own and self.committed <= gap.offset and first < gap.start <= committed:
                 new, self.missed_to = new + gap.start - first, gap.start
-        return self._add_missed(new, now)
+        return self._add_missed_offsets(new, now)
 
-    def count_missed(self, committed: int | None, log: LogEnds, now: float, *, had_members: bool) -> int:
+    def count_deleted_unread_offsets(
+        self, committed: int | None, log: LogEnds, now: float, *, had_members: bool
+    ) -> int:
         """The newly deleted offsets after the committed one. A working consumer may have fetched them already."""
         if committed is None or committed >= log.start:
             return 0
         if had_members or self.assigned or self.has_standalone_consumer(now):
             if committed != self.committed or not self.is_idle_and_behind(now):
                 return 0
-        elif self.was_read_by_command:
+        elif self.was_read_by_cli_consumer:
             return 0
         new = max(0, log.start - max(committed, self.read_to, self.missed_to))
         self.missed_to = log.start
-        return self._add_missed(new, now)
+        return self._add_missed_offsets(new, now)
 
-    def _add_missed(self, new: int, now: float) -> int:
+    def _add_missed_offsets(self, new: int, now: float) -> int:
         if new == 1 and self.end < 0:
             return 0  # it was deleted before the first sample, and may have been a marker
         if new:
@@ -140,14 +144,14 @@ class _Partition:
         # A leader tells of no transaction during a disk job, so one such sample ends nothing.
         at_transaction = sees_transaction or (self.saw_transaction and not moved)
         if moved or not self.lag or (self.at_transaction and not at_transaction):
-            self.end_standstill()
+            self.reset_stall_tracking()
         self.at_transaction, self.saw_transaction = at_transaction, sees_transaction
         return moved
 
     def update_member(self, member: Member | None, now: float, elapsed: float) -> None:
         """A member has had the partition since the last sample; None if it is not known which one."""
         if now - self.assigned_at > NEW_RUN_S and not self.make_history(now).members_left_stuck:
-            self.end_standstill()
+            self.reset_stall_tracking()
         if self.standstill_at is not None:
             self.assigned_s += elapsed
             self.attempts += member is not None and member != self.member
@@ -206,8 +210,8 @@ class _Group:
     ) -> None:
         has_rested = not self.members and now - self.active_at > STUCK_S
         elapsed = 0.0 if self.sampled_at is None or has_rested else min(now - self.sampled_at, STUCK_S)
-        offsets, owners = find_offsets(group, image), find_owners(group.assignees, image)
-        readers = find_owners(self.visitors, image) | owners
+        offsets, owners = committed_offsets_by_partition(group, image), members_by_partition(group.assignees, image)
+        readers = members_by_partition(self.visitors, image) | owners
         unassigned = group.members > 0 and not group.assignees
         tried = (key for key, known in self.partitions.items() if known.committed is None and known.attempts)
         keys = [*offsets, *readers, *(key for key in tried if key[0] in image.topics and not group.assignees)]
@@ -217,8 +221,8 @@ class _Group:
             if (log := logs.get(key)) is None:
                 partition.assigned_at = now if partition.assigned else partition.assigned_at
                 continue
-            missed = partition.count_skipped(offsets.get(key), gaps.get(key, ()), readers.get(key), now)
-            missed += partition.count_missed(offsets.get(key), log, now, had_members=self.members > 0)
+            missed = partition.count_skipped_deleted_offsets(offsets.get(key), gaps.get(key, ()), readers.get(key), now)
+            missed += partition.count_deleted_unread_offsets(offsets.get(key), log, now, had_members=self.members > 0)
             if missed:
                 self.unreported[image.topics[key[0]].name] += missed
             has_backlog = partition.is_behind(now) and offsets.get(key, 0) < partition.end - log.trailing
@@ -230,7 +234,7 @@ class _Group:
             elif moved and not partition.assigned:
                 partition.standalone_at = (partition.standalone_at[1], now)
             elif group.members and partition.attempts and partition.member is None:
-                partition.end_standstill()  # it has counted only during a rebalance
+                partition.reset_stall_tracking()  # it has counted only during a rebalance
             partition.assigned = key in owners or unassigned
             if moved and has_backlog:
                 busy.add(partition.member)
@@ -239,8 +243,8 @@ class _Group:
             waits_its_turn = partition.member in busy and not partition.at_transaction
             # A consumer that has begun at the end commits nothing until a record comes.
             is_quiet = partition.committed is None and not partition.has_grown and bool(offsets)
-            if waits_its_turn or is_quiet or (partition.was_read_by_command and not partition.assigned):
-                partition.end_standstill()
+            if waits_its_turn or is_quiet or (partition.was_read_by_cli_consumer and not partition.assigned):
+                partition.reset_stall_tracking()
         self.is_standalone = any(partition.has_standalone_consumer(now) for partition in self.partitions.values())
         if group.members:
             self.first_present_at, self.present_at = min(self.first_present_at, now), now
@@ -249,7 +253,7 @@ class _Group:
             self.active_at = now
         self.members, self.sampled_at, self.changed, self.visitors = group.members, now, False, []
 
-    def measure_absence(self, now: float) -> float:
+    def seconds_without_members(self, now: float) -> float:
         """How long the group has had no members, if it usually has some; otherwise 0."""
         read = [known for known in self.partitions.values() if known.member and not known.member.is_cli_consumer]
         # A short run is a job's, unless it has ended in a standstill.
@@ -272,9 +276,9 @@ class GroupWatch:
         self._gaps: dict[Key, list[FetchGap]] = {}
         self._trimmed: set[Key] = set()
 
-    def add(self, name: str, before: GroupPositions | None = None) -> None:
+    def watch_group(self, name: str, before: GroupPositions | None = None) -> None:
         """Watch this group. ``before`` are its offsets, if it is about to change."""
-        if name not in self.groups and not is_receipt(name) and not name.startswith(REDRIVE_PREFIX):
+        if name not in self.groups and not is_receipt_group(name) and not name.startswith(REDRIVE_PREFIX):
             self.groups[name] = _Group(before)
 
     def mark_changed(self, name: str) -> bool:
@@ -302,18 +306,18 @@ class GroupWatch:
             or any(known.member or known.missed for known in group.partitions.values())
         ]
 
-    def count_active(self, now: float) -> int:
+    def count_active_groups_and_partitions(self, now: float) -> int:
         """The number of groups and partitions that each sample has to look at."""
         return sum(1 + len(group.partitions) for group in self.groups.values() if group.is_active(now))
 
-    def list_topics(self, names: Iterable[str], image: MetadataImage) -> Steps[set[str]]:
+    def topic_ids_to_sample(self, names: Iterable[str], image: MetadataImage) -> Steps[set[str]]:
         """The ids of the topics whose logs the next sample of these groups needs."""
         topics: set[str] = set()
         for name in names:
             watched = self.groups[name]
             topics.update(key[0] for key in watched.partitions)
             if watched.changed and (group := (yield from self._read(name))):
-                owners = find_owners([*group.assignees, *watched.visitors], image)
+                owners = members_by_partition([*group.assignees, *watched.visitors], image)
                 topics.update(group.topics, (key[0] for key in owners))
                 yield None
         return topics
@@ -330,7 +334,7 @@ class GroupWatch:
             {key[0] for key, known in active if key in self._logs and known.has_newly_missed_offsets(self._logs[key])}
         )
 
-    def add_gaps(self, gaps: Iterable[FetchGap]) -> None:
+    def add_out_of_range_fetches(self, gaps: Iterable[FetchGap]) -> None:
         """Add the recent fetches of deleted offsets to this sample."""
         for gap in sorted(gaps, key=lambda gap: gap.offset):
             self._gaps.setdefault((gap.topic_id, gap.partition), []).append(gap)
@@ -363,7 +367,7 @@ class GroupWatch:
             if number >= EMPTY_GROUPS_MAX or partitions > EMPTY_PARTITIONS_MAX or now - group.active_at > EMPTY_S:
                 del self.groups[name]
 
-    def add_history(self, group: GroupPositions, now: float) -> GroupPositions:
+    def with_progress_history(self, group: GroupPositions, now: float) -> GroupPositions:
         """The group with what is known of its past."""
         if (watched := self.groups.get(group.group)) is None:
             return group
@@ -372,10 +376,10 @@ class GroupWatch:
         for key, partition in watched.partitions.items():
             history = partition.make_history(now)
             if offsets.get(key) != partition.committed:
-                history = history.without_standstill()
+                history = history.with_stall_counters_reset()
             if partition.indirect and group.members:
                 history = replace(history, standalone=True)
             histories.append((*key, history))
-        absent_s = 0.0 if group.members else watched.measure_absence(now)
+        absent_s = 0.0 if group.members else watched.seconds_without_members(now)
         usually_present = watched.present_s > max(0.0, now - watched.first_present_at) / 3
         return replace(group, histories=histories, absent_ms=round(absent_s * 1000), usually_present=usually_present)

@@ -45,7 +45,7 @@ class GatewayShell(Shell):
         cluster.tell_node = self.send_to_node
         cluster.node_lane = lambda: self.node_lane
         self.dialler: Dialler = Dialler(self.gateway, spec.run_dir)
-        sockets = await self.bind_port()
+        sockets = await self.bind_listener_sockets()
         self.dialler.start()
         if config.node.gateways > 1:
             await self.gateway.clients.limits.connect_to_other_gateways(self._gateway_number)
@@ -53,15 +53,15 @@ class GatewayShell(Shell):
         while not await cluster.wait_until(lambda: bool(cluster.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
         await self._catch_up_with_metadata()
-        self.port: Port = self.serve_port(sockets)
+        self.port: Port = self.start_accepting_clients(sockets)
         log.info("listening on %s", ", ".join(self.port.addresses))
         self.on_node_lane()
 
     async def _catch_up_with_metadata(self) -> None:
         """Wait for the newest metadata (G8): a restarted Controller knows only its snapshot at first."""
         config = self.config
-        secured = config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all())
-        while (secured or config.cluster.voters) and not await self.gateway.cluster.confirmation.catch_up():
+        secured = config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all_listeners())
+        while (secured or config.cluster.voters) and not await self.gateway.cluster.confirmation.catch_up_metadata():
             if not secured and self._has_current_local_leaders():
                 return
             log.warning("waiting for the leader of the metadata quorum, which knows the newest topics, users and ACLs")
@@ -77,7 +77,7 @@ class GatewayShell(Shell):
         """Which Gateway of its node this is, from 1 on."""
         return int(self.spec.actor.partition(".")[2] or 1)
 
-    async def bind_port(self) -> list[socket.socket]:
+    async def bind_listener_sockets(self) -> list[socket.socket]:
         """The sockets of all listeners, the same ports again after a restart."""
         listeners = self.config.listeners
         file = PortFile(self.spec.run_dir / "kafka-port", shared=self.config.node.gateways > 1)
@@ -89,12 +89,12 @@ class GatewayShell(Shell):
             sockets += bind(listener.bind, listener.port, shared=file.shared, setting="port in listeners.more")
         return sockets
 
-    def serve_port(self, sockets: list[socket.socket]) -> Port:
+    def start_accepting_clients(self, sockets: list[socket.socket]) -> Port:
         """Take clients from now on."""
         intake.requests = self.gateway.clients.load
         port = Port(self.gateway.clients, sockets)
         if self._gateway_number == 1:
-            self._console_port = ConsolePort(self.gateway.cluster, port.admit_console)
+            self._console_port = ConsolePort(self.gateway.cluster, port.serve_console_connection)
         return port
 
     async def stop(self) -> None:
@@ -159,8 +159,8 @@ class GatewayShell(Shell):
             return m.LogsDescribed(logs=[], producers=producers.list_producers(asked.producers_of, self.loop.time()))
         clients, access = self.gateway.clients, self.gateway.cluster.access
         connections = self.port.connections if self.serves else ()
-        listeners = dict.fromkeys((listener.label for listener in self.config.listeners.all()), 0)
-        listeners.update(Counter(connection.listener.label for connection in connections))
+        listeners = dict.fromkeys((listener.effective_name for listener in self.config.listeners.all_listeners()), 0)
+        listeners.update(Counter(connection.listener.effective_name for connection in connections))
         return m.LogsDescribed(
             logs=[],
             traffic={topic_id: counters.snapshot() for topic_id, counters in self.gateway.partitions.traffic.items()},

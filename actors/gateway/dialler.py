@@ -51,7 +51,7 @@ class Dialler:
     def start(self) -> None:
         """Dial the Controller; partitions follow when Node names them."""
         cluster = self._cluster
-        self._controller = cluster.subscribe(
+        self._controller = cluster.subscribe_to_metadata(
             self._run_dir, self._on_metadata_commit, lambda: max(cluster.applied, self._heard), packed=True
         )
 
@@ -144,7 +144,7 @@ class Dialler:
     async def _dial_until_connected(self, key: Key) -> Lane:
         """Dial until the leader that Node named answers, and the metadata log places it here."""
         cluster = self._cluster
-        route, name = Route(*key, cluster.node, self._running[key]), m.leader_socket(*key)
+        route, name = Route(*key, cluster.node, self._running[key]), m.leader_socket_name(*key)
         dial = partial(
             dial_leader, cluster.system, route, name, self._run_dir, _drop_early_message, or_later=True, timeout_s=None
         )

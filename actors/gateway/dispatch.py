@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from logeion.wire.apis import APIS
-from logeion.wire.quick_fetch import read_fetch
-from logeion.wire.quick_produce import read_produce
+from logeion.wire.quick_fetch import try_decode_fetch_request
+from logeion.wire.quick_produce import try_decode_produce_request
 
 from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.cluster.permissions import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
@@ -25,7 +25,7 @@ from .access.guards import (
     authorized_by_handler,
     cluster_acl_check,
     group_acl_check,
-    open_to_all,
+    handle_without_authorization,
     transactional_id_acl_check,
     whole_request_rule,
 )
@@ -36,19 +36,19 @@ from .admin.configs import alter_configs, describe_configs, incremental_alter_co
 from .admin.find_coordinator import find_coordinator
 from .admin.leaders import alter_partition_reassignments, elect_leaders, list_partition_reassignments
 from .admin.metadata_cache import MetadataCache
-from .admin.mirrors import administer_mirrors
+from .admin.mirrors import handle_mirrors_request
 from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .admin.tiers import describe_tiers
 from .admin.topics import create_partitions, create_topics, delete_topics
 from .admin.topics_metadata import describe_topic_partitions, handle_metadata
 from .groups.admin import consumer_group_describe, delete_groups, describe_groups, list_groups
-from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
+from .groups.membership import consumer_group_heartbeat, handle_heartbeat, join_group, leave_group, sync_group
 from .groups.offsets import offset_commit, offset_delete, offset_fetch
 from .groups.routing import Groups
 from .port.connection import AsyncHandler, Clients, Direct, Exchange
 from .port.reauthentication import sasl_authenticate, sasl_handshake
 from .port.telemetry import get_telemetry_subscriptions, push_telemetry
-from .port.versions import api_versions
+from .port.versions import handle_api_versions
 from .queues.fetch import handle_large_share_request, handle_share_request
 from .queues.members import share_group_describe, share_group_heartbeat
 from .queues.offsets import (
@@ -94,19 +94,25 @@ def build_api_table(
     )
     return {
         # The connection
-        "ApiVersions": ApiRow(partial(api_versions, clients), open_to_all),
-        "SaslHandshake": ApiRow(partial(sasl_handshake, clients), open_to_all),
-        "SaslAuthenticate": ApiRow(partial(sasl_authenticate, clients), open_to_all),
-        "GetTelemetrySubscriptions": ApiRow(get_telemetry_subscriptions, open_to_all),
-        "PushTelemetry": ApiRow(push_telemetry, open_to_all),
+        "ApiVersions": ApiRow(partial(handle_api_versions, clients), handle_without_authorization),
+        "SaslHandshake": ApiRow(partial(sasl_handshake, clients), handle_without_authorization),
+        "SaslAuthenticate": ApiRow(partial(sasl_authenticate, clients), handle_without_authorization),
+        "GetTelemetrySubscriptions": ApiRow(get_telemetry_subscriptions, handle_without_authorization),
+        "PushTelemetry": ApiRow(push_telemetry, handle_without_authorization),
         # Records. Produce needs WRITE on each topic and on its transactional id. Fetch needs READ on each topic of its
         # session, at every attempt.
         "Produce": ApiRow(
-            Direct(partial(handle_produce, partitions), partial(handle_large_produce, partitions), read_produce),
+            Direct(
+                partial(handle_produce, partitions),
+                partial(handle_large_produce, partitions),
+                try_decode_produce_request,
+            ),
             authorized_by_handler,
         ),
         "Fetch": ApiRow(
-            Direct(partial(handle_fetch, partitions), partial(handle_large_fetch, partitions), read_fetch),
+            Direct(
+                partial(handle_fetch, partitions), partial(handle_large_fetch, partitions), try_decode_fetch_request
+            ),
             authorized_by_handler,
         ),
         "ListOffsets": ApiRow(partial(list_offsets, cluster, partitions), topic_rules.list_offsets),
@@ -136,7 +142,7 @@ def build_api_table(
         ),
         "JoinGroup": ApiRow(partial(join_group, cluster, groups), whole_request_rule(group_acl_check(READ))),
         "SyncGroup": ApiRow(partial(sync_group, cluster, groups), whole_request_rule(group_acl_check(READ))),
-        "Heartbeat": ApiRow(partial(heartbeat, groups), whole_request_rule(group_acl_check(READ))),
+        "Heartbeat": ApiRow(partial(handle_heartbeat, groups), whole_request_rule(group_acl_check(READ))),
         "LeaveGroup": ApiRow(partial(leave_group, cluster, groups), whole_request_rule(group_acl_check(READ))),
         "ConsumerGroupHeartbeat": ApiRow(
             partial(consumer_group_heartbeat, cluster, groups), group_rules.consumer_group_heartbeat
@@ -241,7 +247,7 @@ def build_api_table(
         "RemoveRaftVoter": ApiRow(partial(remove_raft_voter, cluster), whole_request_rule(cluster_acl_check(ALTER))),
         "UpdateFeatures": ApiRow(partial(update_features, cluster), whole_request_rule(cluster_acl_check(ALTER))),
         "DescribeTiers": ApiRow(partial(describe_tiers, cluster), whole_request_rule(cluster_acl_check(DESCRIBE))),
-        "Mirrors": ApiRow(partial(administer_mirrors, cluster), authorized_by_handler),
+        "Mirrors": ApiRow(partial(handle_mirrors_request, cluster), authorized_by_handler),
         "UnregisterBroker": ApiRow(partial(unregister_broker, cluster), whole_request_rule(cluster_acl_check(ALTER))),
     }
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from logeion.host import peer_is_same_user
 
 from .cluster_tls import MARK, ClusterTls
-from .handover import Inbox, bind_path, unbind_path
+from .handover import Inbox, bind_unix_socket, unlink_own_unix_socket
 from .new_connection import NewConnection
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -23,7 +23,7 @@ ACCEPTS = 64
 REST_S = 1.0
 
 
-def accept_tcp(
+def start_accepting_tcp(
     loop: asyncio.AbstractEventLoop,
     listener: socket.socket,
     on_connection: Callable[[socket.socket, tuple[str, int]], None],
@@ -31,7 +31,7 @@ def accept_tcp(
 ) -> None:
     """Pass on each new connection with its peer's address, at most ``most`` in one turn of the loop."""
 
-    def accept() -> None:
+    def accept_pending_connections() -> None:
         for _ in range(most):
             try:
                 sock, peer = listener.accept()
@@ -40,12 +40,12 @@ def accept_tcp(
             except OSError as error:
                 log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
                 loop.remove_reader(listener.fileno())
-                loop.call_later(REST_S, accept_tcp, loop, listener, on_connection, most)
+                loop.call_later(REST_S, start_accepting_tcp, loop, listener, on_connection, most)
                 return
             on_connection(sock, (str(peer[0]), int(peer[1])))
 
     if listener.fileno() >= 0:
-        loop.add_reader(listener.fileno(), accept)
+        loop.add_reader(listener.fileno(), accept_pending_connections)
 
 
 class Acceptor:
@@ -69,11 +69,11 @@ class Acceptor:
         self._securing: set[asyncio.Task[None]] = set()
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._sock.setblocking(False)
-        self._inode = bind_path(self._sock, path, backlog=1024)
+        self._inode = bind_unix_socket(self._sock, path, backlog=1024)
         self._inbox = Inbox(loop, path.with_suffix(".in"), self._on_socket_handed_over)
-        loop.add_reader(self._sock.fileno(), self._accept)
+        loop.add_reader(self._sock.fileno(), self._accept_connection)
 
-    def _accept(self) -> None:
+    def _accept_connection(self) -> None:
         try:
             sock, _ = self._sock.accept()
         except (BlockingIOError, ConnectionAbortedError):
@@ -123,7 +123,7 @@ class Acceptor:
         """Accept nothing more."""
         self._loop.remove_reader(self._sock.fileno())
         self._sock.close()
-        unbind_path(self._path, self._inode)
+        unlink_own_unix_socket(self._path, self._inode)
         self._inbox.close()
         for task in self._securing:
             task.cancel()

@@ -10,7 +10,7 @@ from collections.abc import Callable
 class Alarm:
     """Calls ``due`` at the time ``at``, which is infinite while the alarm is not set.
 
-    With ``set`` an earlier deadline replaces the timer, a later one does not: the timer then goes off too early, and
+    With ``set_if_earlier`` an earlier deadline replaces the timer, a later one does not: the timer then goes off too early, and
     the alarm's owner sets the right deadline.
     """
 
@@ -22,7 +22,7 @@ class Alarm:
         self._due = due
         self._timer: asyncio.TimerHandle | None = None
 
-    def set(self, at: float | None) -> None:
+    def set_if_earlier(self, at: float | None) -> None:
         """Call ``due`` at this time of the loop's clock at the latest. None changes nothing."""
         if at is not None and at < self.at:
             if self._timer is not None:
@@ -36,7 +36,7 @@ class Alarm:
         """
         if at != self.at and self.at > self._loop.time():
             self.cancel()
-            self.set(at)
+            self.set_if_earlier(at)
 
     def cancel(self) -> None:
         """Stop the timer."""

@@ -68,7 +68,7 @@ def bind(
     raise ConfigError(f"found no port that is free on all of {', '.join(addresses)}; choose one with {setting}")
 
 
-def local_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
+def resolve_bind_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
     """The family and the address to bind for a name or an address. Of a name, IPv4 is preferred. Raises ``OSError``."""
     host = "0.0.0.0" if is_wildcard_host(host) and ":" not in host else host.removeprefix("[").removesuffix("]")
     try:
@@ -80,7 +80,7 @@ def local_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
 
 
 def _bind_address(address: str, port: int, shared: bool) -> socket.socket | None:
-    family, place = local_address(address, port)
+    family, place = resolve_bind_address(address, port)
     try:
         sock = socket.socket(family, socket.SOCK_STREAM)
     except OSError as error:

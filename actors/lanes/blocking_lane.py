@@ -10,7 +10,7 @@ from pathlib import Path
 from logeion.host import short_socket_path
 
 from ..messages import AnyMessage, Hello, Message, decode
-from .frames import ANSWER, PREFIX, pack, parse_frame_size
+from .frames import ANSWER, PREFIX, encode_frame, parse_frame_size
 
 
 class BlockingLane:
@@ -26,7 +26,7 @@ class BlockingLane:
             self._sock.close()
             raise
         hello = Hello(actor=actor, kind="command", node=0, pid=os.getpid(), to=path.stem)
-        self._sock.sendall(pack(0, hello, ())[0][0])  # type: ignore[arg-type]
+        self._sock.sendall(encode_frame(0, hello, ())[0][0])  # type: ignore[arg-type]
 
     def __enter__(self) -> BlockingLane:
         return self
@@ -41,7 +41,7 @@ class BlockingLane:
 
         Raises ``EOFError`` when the peer closes, ``OSError`` when the socket fails.
         """
-        self._sock.sendall(pack(1, message, ())[0][0])  # type: ignore[arg-type]
+        self._sock.sendall(encode_frame(1, message, ())[0][0])  # type: ignore[arg-type]
         while True:
             prefix = self._receive_exactly(PREFIX.size, waits)
             header, _, number = PREFIX.unpack(prefix)

@@ -59,7 +59,7 @@ class Pool:
         """Return a buffer to the pool. The buffer and all views into it must not be used afterwards."""
         size = len(buffer)
         if self.poisons:
-            self.poison(buffer)
+            self.overwrite_freed_buffer(buffer)
         if size < POOLED_FROM or size & (size - 1) or self.kept + size > self.limit:
             return
         self._free.setdefault(size, []).append(buffer)
@@ -67,7 +67,7 @@ class Pool:
         if self._timer is None and self.loop is not None and not self.loop.is_closed():
             self._timer = self.loop.call_later(KEEP_S, self._free_buffers_if_idle)
 
-    def poison(self, buffer: memoryview) -> None:
+    def overwrite_freed_buffer(self, buffer: memoryview) -> None:
         """Overwrite a returned buffer, so that any later use shows."""
         buffer[:] = bytes((POISON,)) * len(buffer)
 

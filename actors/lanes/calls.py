@@ -13,7 +13,7 @@ from logeion.wire.buffers import Buffer
 from ..messages import AnyMessage, Message, Refused
 from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, refusal_if_too_large, size_of
+from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, encode_frame, payload_size, refusal_if_too_large
 from .multiplexer import Carried, Multiplexer
 
 Result = TypeVar("Result")
@@ -96,13 +96,13 @@ class Calls:
             return 0
         now = lane.loop.time()
         call = _Callback(now + timeout_s, on_reply)
-        call.size = size_of(payload)
+        call.size = payload_size(payload)
         if number := self.try_send_in_bundle(call, message, payload, now):
             if on_sent is not None:
                 on_sent()
             return number
         number = self._next_request_number(call, now)
-        buffers, call.size = pack(self._at << LANE_SHIFT | number, message, payload)
+        buffers, call.size = encode_frame(self._at << LANE_SHIFT | number, message, payload)
         if call.size > HEADER_MAX and (refusal := refusal_if_too_large(buffers)):
             if on_sent is not None:
                 on_sent()
@@ -110,7 +110,7 @@ class Calls:
             return 0
         calls[number] = call
         if not queue and self._fits_in_flight_limits(call.size):
-            self._send(call, buffers, on_sent)
+            self._send_request(call, buffers, on_sent)
             return number
         if queue is None:
             queue = self._queue = deque()
@@ -130,7 +130,7 @@ class Calls:
 
     def _next_request_number(self, call: Call, now: float) -> int:
         if call.deadline < self._alarm.at:
-            self._alarm.set(min(call.deadline, now + FIRST_LOOK_S))
+            self._alarm.set_if_earlier(min(call.deadline, now + FIRST_LOOK_S))
         number = self._number % OWN_REQUEST_MAX + 1
         while number in self._calls:
             number = number % OWN_REQUEST_MAX + 1
@@ -174,9 +174,9 @@ class Calls:
         self._flight += call.size
         self._requests += 1
 
-    def _send(self, call: Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
+    def _send_request(self, call: Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
         self._mark_in_flight(call)
-        self._multiplexer.send(self._at, buffers, call.size, on_sent)
+        self._multiplexer.send_frame(self._at, buffers, call.size, on_sent)
 
     def _pop_and_send_queued(self, number: int) -> Call | None:
         call = self._calls.pop(number, None)
@@ -194,7 +194,7 @@ class Calls:
                     on_sent()
             elif self._fits_in_flight_limits(next_call.size):
                 self._queue.popleft()
-                self._send(next_call, buffers, on_sent)
+                self._send_request(next_call, buffers, on_sent)
             else:
                 break
         return call
@@ -208,7 +208,7 @@ class Calls:
                 call.on_response(LaneTimeout("no answer in time"))
         if self._calls:
             earliest = min(call.deadline for call in self._calls.values())
-            self._alarm.set(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))
+            self._alarm.set_if_earlier(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))
 
 
 def future_result_setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:

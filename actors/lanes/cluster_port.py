@@ -28,7 +28,7 @@ from ..messages import LEADER_SOCKETS
 from ..settings.addresses import format_address
 from ..settings.config import Config
 from . import handshake
-from .acceptor import accept_tcp
+from .acceptor import start_accepting_tcp
 from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
@@ -36,7 +36,7 @@ from .lane import LaneError, LaneTimeout
 from .lookups import resolve_host
 from .new_connection import NewConnection
 from .tls import format_tls_error
-from .watched import read_file
+from .watched import read_configured_file
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -77,7 +77,7 @@ def load_secret(config: Config) -> bytes:
             "cluster.voters needs cluster.secret_file, the same on all nodes; to make one: "
             "(umask 077; head -c 32 /dev/urandom | base64 > cluster.secret)"
         )
-    secret = read_file("cluster.secret_file", name, secret=True).strip()
+    secret = read_configured_file("cluster.secret_file", name, secret=True).strip()
     with contextlib.suppress(FileNotFoundError):
         found = os.stat(name)
         if found.st_gid not in (os.getegid(), *os.getgroups()):
@@ -130,7 +130,7 @@ class HostPort:
         self._unsaid = 0
         for sock in sockets:
             sock.setblocking(False)
-            accept_tcp(loop, sock, self._accept)
+            start_accepting_tcp(loop, sock, self._on_connection)
 
     @property
     def addresses(self) -> list[tuple[str, int]]:
@@ -144,18 +144,20 @@ class HostPort:
                 self.loop.remove_reader(sock.fileno())
                 sock.close()
         for arrival in [*self._strangers, *self._passing]:
-            arrival.drop("")
+            arrival.close_without_reply("")
         if self._looking is not None:
             self._looking.cancel()
         self.thread.shutdown(wait=False)
 
-    def _accept(self, sock: socket.socket, peer: tuple[str, int]) -> None:
+    def _on_connection(self, sock: socket.socket, peer: tuple[str, int]) -> None:
         host, port = peer
         mates = self._of_address.get(host, {})
         if len(mates) >= STRANGERS_PER_ADDRESS:
-            next(iter(mates)).drop(f"more than {STRANGERS_PER_ADDRESS} unproved connections from this address")
+            next(iter(mates)).close_without_reply(
+                f"more than {STRANGERS_PER_ADDRESS} unproved connections from this address"
+            )
         elif len(self._strangers) >= STRANGERS_MAX:
-            next(iter(self._strangers)).drop(f"more than {STRANGERS_MAX} unproved connections")
+            next(iter(self._strangers)).close_without_reply(f"more than {STRANGERS_MAX} unproved connections")
         arrival = _Arrival(self, sock, host, port)
         self._strangers[arrival] = None
         self._of_address.setdefault(host, {})[arrival] = None
@@ -179,7 +181,7 @@ class HostPort:
             self._looking = self.loop.call_later(LOOK_S, self._retry_held_connections)
         return True
 
-    def stop_holding(self, arrival: _Arrival) -> None:
+    def remove_waiting_connection(self, arrival: _Arrival) -> None:
         """Stop holding this connection: its actor listens."""
         self._waiting.pop(arrival, None)
 
@@ -253,7 +255,7 @@ class _Arrival:
         if isinstance(error, EOFError):
             self._on_peer_disconnected("the peer began no TLS handshake: has it a cluster.cert_file?", logging.WARNING)
         elif error is not None:
-            self.drop(f"TLS failed: {format_tls_error(error) if isinstance(error, OSError) else error}")
+            self.close_without_reply(f"TLS failed: {format_tls_error(error) if isinstance(error, OSError) else error}")
         if self._closed or task.cancelled():
             connection.close()
             return
@@ -269,7 +271,7 @@ class _Arrival:
             # The greeting always fits into the buffer of a fresh connection.
             self._sock.send(handshake.build_challenge(self._nonce))
         except OSError as error:
-            self.drop(error.strerror or str(error), logging.INFO)
+            self.close_without_reply(error.strerror or str(error), logging.INFO)
             return
         self._owner.loop.add_reader(self._sock.fileno(), self._on_readable)
 
@@ -295,13 +297,13 @@ class _Arrival:
                 return
             self._theirs, self._target = handshake.verify_client_proof(self._secret, self._nonce, self._data)
         except HandshakeError as error:
-            self.drop(str(error))
+            self.close_without_reply(str(error))
             return
         self._owner.loop.remove_reader(self._sock.fileno())
         if self._owner.admit_authenticated(self):
             self.route_to_actor()
         else:
-            self._refuse(handshake.BUSY, "too many connections wait for their actors")
+            self._send_refusal_and_close(handshake.BUSY, "too many connections wait for their actors")
 
     def route_to_actor(self) -> None:
         """Hand the connection to its actor, now or as soon as the actor listens."""
@@ -316,9 +318,9 @@ class _Arrival:
             if absent and self._target.startswith(HELD) and self._owner.hold_until_actor_listens(self):
                 return
             cause = error.strerror if error.errno not in (errno.ENOENT, errno.ECONNREFUSED) else "it does not run"
-            self._refuse(handshake.NOT_THERE, f"no {name} here: {cause}")
+            self._send_refusal_and_close(handshake.NOT_THERE, f"no {name} here: {cause}")
             return
-        self._owner.stop_holding(self)
+        self._owner.remove_waiting_connection(self)
         self._send_socket_to_actor()
 
     def _answer_liveness_probe(self, name: str) -> None:
@@ -329,11 +331,11 @@ class _Arrival:
         try:
             connect_inbox(self._owner.run_dir / f"{name}.in").close()
         except ConnectionRefusedError:
-            self._refuse(handshake.ENDED, f"{name} has ended", logging.DEBUG)
+            self._send_refusal_and_close(handshake.ENDED, f"{name} has ended", logging.DEBUG)
         except OSError as error:
-            self._refuse(handshake.NOT_THERE, f"no {name} here: {error.strerror}", logging.DEBUG)
+            self._send_refusal_and_close(handshake.NOT_THERE, f"no {name} here: {error.strerror}", logging.DEBUG)
         else:
-            self._refuse(handshake.RUNS, f"{name} runs", logging.DEBUG)
+            self._send_refusal_and_close(handshake.RUNS, f"{name} runs", logging.DEBUG)
 
     def _send_socket_to_actor(self) -> None:
         """Send the connection to the actor's inbox, and try again while the inbox is full."""
@@ -348,11 +350,11 @@ class _Arrival:
         except (BlockingIOError, InterruptedError):
             loop.add_writer(self._inbox.fileno(), self._send_socket_to_actor)
         except OSError as error:
-            self._refuse(handshake.NOT_THERE, f"no {self._target.decode()} here: {error.strerror}")
+            self._send_refusal_and_close(handshake.NOT_THERE, f"no {self._target.decode()} here: {error.strerror}")
         else:
             self._close()
 
-    def _refuse(self, status: int, reason: str, level: int = logging.INFO) -> None:
+    def _send_refusal_and_close(self, status: int, reason: str, level: int = logging.INFO) -> None:
         with contextlib.suppress(OSError):
             self._sock.send(
                 handshake.build_server_reply(self._secret, self._nonce, self._theirs, self._target, status, reason)
@@ -362,19 +364,21 @@ class _Arrival:
 
     def _on_handshake_timeout(self) -> None:
         if self._inbox is not None:
-            self._refuse(handshake.BUSY, f"{self._target.decode()} did not take the connection")
+            self._send_refusal_and_close(handshake.BUSY, f"{self._target.decode()} did not take the connection")
         elif self._securing is not None:
-            self.drop(f"the peer finished no TLS handshake within {HANDSHAKE_S:.0f} s: has it a cluster.cert_file?")
+            self.close_without_reply(
+                f"the peer finished no TLS handshake within {HANDSHAKE_S:.0f} s: has it a cluster.cert_file?"
+            )
         else:
-            self.drop(f"the peer sent no proof within {HANDSHAKE_S:.0f} s")
+            self.close_without_reply(f"the peer sent no proof within {HANDSHAKE_S:.0f} s")
 
     def _on_peer_disconnected(self, cause: str, level: int = logging.INFO) -> None:
         """A check of the port is not logged: each node without a quorum makes one every few seconds."""
         has_sent = bool(self._data) or isinstance(self._sock, ssl.SSLSocket)
         is_check = not has_sent and self._owner.loop.time() < self._accepted_at + PORT_CHECK_S
-        self.drop("" if is_check else cause, level)
+        self.close_without_reply("" if is_check else cause, level)
 
-    def drop(self, cause: str, level: int = logging.WARNING) -> None:
+    def close_without_reply(self, cause: str, level: int = logging.WARNING) -> None:
         """Close the connection without an answer; ``cause`` is for our log."""
         if cause:
             self._owner.log_dropped_connection(self, cause, level)
@@ -399,7 +403,7 @@ class _Arrival:
 # Dialling ---------------------------------------------------------------------------------------------------------
 
 
-async def connect_host(
+async def connect_and_authenticate(
     loop: asyncio.AbstractEventLoop, host: str, port: int, target: str, *, secret: bytes, tls: ClusterTls | None = None
 ) -> socket.socket:
     """A connection to that actor, on which both sides have proved themselves.
@@ -426,7 +430,7 @@ async def has_actor_ended(
 ) -> bool:
     """Whether the process of this actor (its lane socket's name) has ended, as its own host sees it; no lane is opened.
 
-    False: the process runs, or that host cannot tell. Raises as ``connect_host`` does.
+    False: the process runs, or that host cannot tell. Raises as ``connect_and_authenticate`` does.
     """
     async with _handshake_timeout(actor, host, port):
         with contextlib.closing(await _open_connection(loop, host, port, tls)) as connection:
@@ -438,7 +442,7 @@ async def is_host_reachable(loop: asyncio.AbstractEventLoop, host: str, port: in
     """Whether that host's kernel accepts or refuses a connection. Also True if this process lacks the means to ask."""
     try:
         async with asyncio.timeout(HANDSHAKE_S):
-            (await _connect(loop, host, port)).close()
+            (await _connect_first_reachable_address(loop, host, port)).close()
     except OSError as error:
         return isinstance(error, ConnectionError) or error.errno in NO_RESOURCES
     return True
@@ -463,7 +467,7 @@ async def _open_connection(
     loop: asyncio.AbstractEventLoop, host: str, port: int, tls: ClusterTls | None
 ) -> NewConnection:
     """A connection to the port, with TLS if this node has it. If TLS is optional and fails, one without it."""
-    connection = NewConnection(loop, await _connect(loop, host, port))
+    connection = NewConnection(loop, await _connect_first_reachable_address(loop, host, port))
     if tls is not None:
         try:
             await tls.dial_first_session(connection, host)
@@ -499,7 +503,7 @@ async def _read_handshake_bytes(connection: NewConnection, size: int, otherwise:
         raise HandshakeError(otherwise) from None
 
 
-async def _connect(loop: asyncio.AbstractEventLoop, host: str, port: int) -> socket.socket:
+async def _connect_first_reachable_address(loop: asyncio.AbstractEventLoop, host: str, port: int) -> socket.socket:
     """A connection to the first address of the host that accepts one."""
     last: OSError = OSError(errno.EADDRNOTAVAIL, f"{host} has no address")
     for family, address in await resolve_host(loop, host, port):

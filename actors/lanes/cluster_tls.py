@@ -15,7 +15,7 @@ from concurrent.futures import Executor
 from ..settings.config import Config
 from .handshake import HandshakeError, derive_generation_key
 from .new_connection import NewConnection
-from .tls import cluster_context
+from .tls import cluster_ssl_context
 
 # Inside TLS the certificates are the proof, and the handshake uses this key in place of the cluster's secret.
 NO_SECRET = b"proved by TLS"
@@ -52,17 +52,17 @@ class ClusterTls:
             if self.optional:
                 return False
             raise
-        await connection.begin_tls(cluster_context(self._config, dials=False), thread=thread)
+        await connection.run_tls_handshake(cluster_ssl_context(self._config, dials=False), thread=thread)
         return True
 
     async def accept_second_session(self, connection: NewConnection) -> None:
         """The actor's process: the second session."""
         async with asyncio.timeout(SECOND_S):
-            await connection.begin_tls(cluster_context(self._config, dials=False))
+            await connection.run_tls_handshake(cluster_ssl_context(self._config, dials=False))
 
     async def dial_first_session(self, connection: NewConnection, host: str) -> None:
         """The dialler: the first session."""
-        await connection.begin_tls(cluster_context(self._config, dials=True), host=host)
+        await connection.run_tls_handshake(cluster_ssl_context(self._config, dials=True), host=host)
 
     async def dial_second_session(self, connection: NewConnection, host: str, answer: bytes) -> None:
         """The dialler: the second session, after this answer of Node. Also raises ``HandshakeError``."""

@@ -56,7 +56,7 @@ def decode_request_number(number: int) -> int:
     return number if number < ANSWER else ANSWER - number
 
 
-def size_of(payload: Sequence[Buffer]) -> int:
+def payload_size(payload: Sequence[Buffer]) -> int:
     """How many bytes these buffers have."""
     size = 0
     for piece in payload:
@@ -64,10 +64,10 @@ def size_of(payload: Sequence[Buffer]) -> int:
     return size
 
 
-def pack(number: int, message: Message, payload: Sequence[Buffer]) -> tuple[list[Buffer], int]:
+def encode_frame(number: int, message: Message, payload: Sequence[Buffer]) -> tuple[list[Buffer], int]:
     """A frame, and its size; the payload's buffers are part of it."""
     body = encode(message)
-    size = size_of(payload)
+    size = payload_size(payload)
     head = PREFIX.pack(8 + len(body), size, number) + body
     return [head, *payload], len(head) + size
 
@@ -81,7 +81,7 @@ def refusal_if_too_large(buffers: Sequence[Buffer]) -> Refused | None:
     return Refused(code=UnknownServerError.code, reason=reason)
 
 
-def unpack(data: memoryview) -> tuple[int, AnyMessage, memoryview]:
+def decode_frame(data: memoryview) -> tuple[int, AnyMessage, memoryview]:
     """Number, message and payload of a whole frame; raises ``msgspec.DecodeError``."""
     header, _, number = _read_prefix(data)
     return number, decode(data[16 : 8 + header]), data[8 + header :]

@@ -24,7 +24,7 @@ WELCOME_MAX = 1024
 _FDS_MAX = 16
 
 
-def bind_path(sock: socket.socket, path: Path, *, backlog: int = 0) -> int:
+def bind_unix_socket(sock: socket.socket, path: Path, *, backlog: int = 0) -> int:
     """Bind the socket, listen if there is a backlog, and return the inode. A stale socket at the path is replaced.
 
     The socket is bound under another name and then renamed, so that a dialler that finds the path can also connect.
@@ -39,8 +39,8 @@ def bind_path(sock: socket.socket, path: Path, *, backlog: int = 0) -> int:
     return path.stat().st_ino
 
 
-def unbind_path(path: Path, inode: int) -> None:
-    """Remove what ``bind_path`` made; a successor's socket stays."""
+def unlink_own_unix_socket(path: Path, inode: int) -> None:
+    """Remove what ``bind_unix_socket`` made; a successor's socket stays."""
     with contextlib.suppress(FileNotFoundError):
         if path.stat().st_ino == inode:
             path.unlink()
@@ -59,7 +59,7 @@ class Inbox:
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._sock.setblocking(False)
         enable_descriptor_passing(self._sock)
-        self._inode = bind_path(self._sock, path)
+        self._inode = bind_unix_socket(self._sock, path)
         loop.add_reader(self._sock.fileno(), self._receive_socket)
 
     def _receive_socket(self) -> None:
@@ -86,7 +86,7 @@ class Inbox:
         """Stop receiving. The kernel closes the connections that still wait."""
         self._loop.remove_reader(self._sock.fileno())
         self._sock.close()
-        unbind_path(self._path, self._inode)
+        unlink_own_unix_socket(self._path, self._inode)
 
 
 def connect_inbox(path: Path) -> socket.socket:

@@ -50,10 +50,10 @@ class Requests(Protocol):
     bulk_bytes: int
     limit: int
 
-    def begin_wait(self, who: object) -> None:
+    def report_wait_started(self, who: object) -> None:
         """A client begins to wait for this memory."""
 
-    def end_wait(self, who: object) -> None:
+    def report_wait_ended(self, who: object) -> None:
         """That wait is over."""
 
 
@@ -86,7 +86,7 @@ class Intake:
             self._placed[stream] = None
         if self.requests is not None and not self._has_free_memory(self.requests, size):
             self.waiting[stream] = size
-            self.requests.begin_wait(stream)
+            self.requests.report_wait_started(stream)
             self._schedule_stall_check(stream.loop)
             return False
         self._reserve_memory(stream, size)
@@ -111,8 +111,8 @@ class Intake:
             self._end_reservation(stream)
         if self.waiting and self.requests is not None:
             if self.waiting.pop(stream, 0):
-                self.requests.end_wait(stream)
-            self.admit_waiting()
+                self.requests.report_wait_ended(stream)
+            self.admit_waiting_frames()
         if stream in self._placed:
             if (timer := self._placed.pop(stream)) is not None:
                 timer.cancel()
@@ -122,7 +122,7 @@ class Intake:
         """Whether every frame above FIRST_BYTES would have to wait for memory."""
         return self.requests is not None and not self._has_free_memory(self.requests, 0)
 
-    def admit_waiting(self) -> None:
+    def admit_waiting_frames(self) -> None:
         """Let the frames in for which there is room now, the oldest first."""
         requests = self.requests
         assert requests is not None
@@ -135,7 +135,7 @@ class Intake:
                 break
         for stream in admitted:
             del self.waiting[stream]
-            requests.end_wait(stream)
+            requests.report_wait_ended(stream)
             stream.on_frame_admitted()
 
     def _admit_next_queued(self) -> None:
@@ -146,13 +146,13 @@ class Intake:
 
     def _has_free_memory(self, requests: Requests, size: int) -> bool:
         reserved = self._reserved
-        if self._reserved_by_huge and not self._is_huge(size):
+        if self._reserved_by_huge and not self._is_huge_frame(size):
             reserved -= max(self._reserved_by_huge - requests.limit // 2, 0)
         if size > BULK_BYTES and requests.bulk_bytes + reserved >= requests.limit * BULK_PART:
             return False
         return requests.bytes + reserved < requests.limit
 
-    def _is_huge(self, size: int) -> bool:
+    def _is_huge_frame(self, size: int) -> bool:
         return self.requests is not None and size > self.requests.limit * HUGE_PART
 
     def _is_over_memory_limit(self) -> bool:
@@ -167,7 +167,7 @@ class Intake:
         self._gathering[stream] = 0
         self._reservations[stream] = size
         self._reserved += size
-        if self._is_huge(size):
+        if self._is_huge_frame(size):
             self._reserved_by_huge += size
         if stream in self._placed:
             self._placed[stream] = stream.loop.call_later(
@@ -177,7 +177,7 @@ class Intake:
     def _end_reservation(self, stream: Taker) -> None:
         size = self._reservations.pop(stream)
         self._reserved -= size
-        if self._is_huge(size):
+        if self._is_huge_frame(size):
             self._reserved_by_huge -= size
 
     def _schedule_stall_check(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -192,7 +192,7 @@ class Intake:
             size = self._reservations.get(stream)
             if size and stream.frames == frames and self._gathering[stream] - had < size * STALL_PART:
                 self._end_reservation(stream)
-        self.admit_waiting()
+        self.admit_waiting_frames()
         self._schedule_stall_check(loop)
 
 

@@ -29,11 +29,11 @@ from .frames import (
     ANSWER,
     HEADER_MAX,
     PREFIX,
+    decode_frame,
+    encode_frame,
     encode_frame_number,
-    pack,
     parse_frame_size,
     refusal_if_too_large,
-    unpack,
 )
 from .multiplexer import Multiplexer
 from .scopes import running, scope_of
@@ -54,16 +54,16 @@ __all__ = [
     "OnMessage",
     "OnReply",
     "RefusedError",
-    "connect",
+    "connect_unix_socket",
     "dial",
     "set_process_hello",
     "current_actor_hello",
     "open_lane_on_socket",
     "parse_frame_size",
-    "pack",
+    "encode_frame",
     "refuse_unknown_message",
     "socket_path",
-    "unpack",
+    "decode_frame",
 ]
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -105,11 +105,11 @@ def refuse_unknown_message(lane: Lane, request: int, message: AnyMessage, frame:
     if request:
         lane.reply(request, Refused(code=InvalidRequestError.code, reason=reason))
     else:
-        _warn_once(reason)
+        _warn_message_dropped_once(reason)
 
 
 @lru_cache(maxsize=256)
-def _warn_once(reason: str) -> None:
+def _warn_message_dropped_once(reason: str) -> None:
     log.warning("message dropped: %s", reason)
 
 
@@ -265,10 +265,10 @@ class Lane(Asker):
             if on_sent is not None and self._enter is not None:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
-            buffers, size = pack(encode_frame_number(self._number, number), message, payload)
+            buffers, size = encode_frame(encode_frame_number(self._number, number), message, payload)
             if size > HEADER_MAX and number < 0 and (refusal := refusal_if_too_large(buffers)):
-                buffers, size = pack(encode_frame_number(self._number, number), refusal, ())
-            self._multiplexer.send(self._number, buffers, size, on_sent)
+                buffers, size = encode_frame(encode_frame_number(self._number, number), refusal, ())
+            self._multiplexer.send_frame(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()
 
@@ -305,14 +305,14 @@ class Lane(Asker):
             elif isinstance(message, Ping) and self._scope.waits_for_disk():
                 self.reply(number, Pong())
             else:
-                run_as_actor(self.loop, self._deliver_held, number, message, frame)
+                run_as_actor(self.loop, self._deliver_held_message, number, message, frame)
         elif self._calls is not None:
             if (enter := self._enter) is None:
                 self._calls.on_response(-number, message)
             else:
                 enter(self._calls.on_response, -number, message)
 
-    def _deliver_held(self, number: int, message: AnyMessage, frame: Frame) -> None:
+    def _deliver_held_message(self, number: int, message: AnyMessage, frame: Frame) -> None:
         """The callbacks that were held before this one may have set ``on_message``, or closed the lane."""
         if not self._told_closed:
             self.on_message(self, number, message, frame)
@@ -360,9 +360,9 @@ class LaneListener:
         self.lanes: set[Lane] = set()
         self._on_lane = on_lane
         self._multiplexers: set[Multiplexer] = set()
-        self._acceptor = Acceptor(loop, path, self._accept)
+        self._acceptor = Acceptor(loop, path, self._on_connection)
 
-    def _accept(self, sock: socket.socket, target: str) -> None:
+    def _on_connection(self, sock: socket.socket, target: str) -> None:
         multiplexer = Multiplexer(self.loop, sock, receive=self.accept_lane, on_closed=self._multiplexers.discard)
         self._multiplexers.add(multiplexer)
         multiplexer.send_control_message(0, current_actor_hello())
@@ -379,7 +379,7 @@ class LaneListener:
             multiplexer.close()
 
 
-def connect(path: Path) -> socket.socket:
+def connect_unix_socket(path: Path) -> socket.socket:
     """A connection to the process that listens at ``path``; raises ``OSError`` if none listens now."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     # A peer that is stopped fills its backlog; to wait for it would stop this loop too.
@@ -408,7 +408,9 @@ async def dial(
     ``on_message``, any message that is not an answer is refused.
     """
     hello = msgspec.structs.replace(current_actor_hello(), to=path.stem)
-    return await open_lane_on_socket(loop, connect(path), hello=hello, on_message=on_message, on_closed=on_closed)
+    return await open_lane_on_socket(
+        loop, connect_unix_socket(path), hello=hello, on_message=on_message, on_closed=on_closed
+    )
 
 
 async def open_lane_on_socket(

@@ -23,7 +23,7 @@ from ..messages import Hello
 from .acceptor import Acceptor
 from .cluster_tls import ClusterTls
 from .errors import LaneClosed, LaneError
-from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect, current_actor_hello
+from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect_unix_socket, current_actor_hello
 from .multiplexer import Dialled, Multiplexer
 
 
@@ -42,7 +42,7 @@ class LaneTable:
         # to be shared.
         self._shared: dict[str, Multiplexer] = {}
         self._waiting: dict[Multiplexer, list[asyncio.Future[None]]] = {}
-        self._acceptor = Acceptor(loop, path, self._accept, self._listeners.__contains__, tls)
+        self._acceptor = Acceptor(loop, path, self._on_connection, self._listeners.__contains__, tls)
         # A link to the process's socket. The links of its actors are further names of this one.
         self._pattern = str(path.with_suffix(".link"))
 
@@ -87,7 +87,7 @@ class LaneTable:
             own, other = self._add_multiplexer(near, dialled=opening), self._add_multiplexer(far)
             own.other_end, other.other_end = other, own
         else:
-            own = self._add_multiplexer(connect(Path(process)), dialled=opening)
+            own = self._add_multiplexer(connect_unix_socket(Path(process)), dialled=opening)
         if multiplexer is None or multiplexer.shared:
             self._shared[process] = own
         return await opening.open_first_lane(own, hello)
@@ -152,7 +152,7 @@ class LaneTable:
         hello = replace(current_actor_hello(), to=name, process=self.path.name)
         return await opening.wait_until_open(multiplexer, multiplexer.open_lane(hello, opening))
 
-    def lanes(self) -> list[Lane]:
+    def all_open_lanes(self) -> list[Lane]:
         """The open lanes of all actors of the process."""
         dialled = [item for owned in self._owned.values() for item in owned if isinstance(item, Lane)]
         return dialled + [lane for listener in self._listeners.values() for lane in listener.lanes]
@@ -178,12 +178,12 @@ class LaneTable:
             if os.readlink(path) == self.path.name:
                 return
         try:
-            self._create_symlink(path)
+            self._symlink_to_process_socket(path)
         except FileExistsError:
             Path(path).unlink(missing_ok=True)
-            self._create_symlink(path)
+            self._symlink_to_process_socket(path)
 
-    def _create_symlink(self, path: str) -> None:
+    def _symlink_to_process_socket(self, path: str) -> None:
         # A further name needs no inode. After thousands were freed, ext4 searches long for each new one.
         try:
             try:
@@ -219,7 +219,7 @@ class LaneTable:
         self._multiplexers.add(multiplexer)
         return multiplexer
 
-    def _accept(self, sock: socket.socket, target: str) -> None:
+    def _on_connection(self, sock: socket.socket, target: str) -> None:
         multiplexer = self._add_multiplexer(sock, target=target)
         if target:
             # Another host has asked for this actor, and its Hello need not be awaited.

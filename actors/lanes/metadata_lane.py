@@ -100,7 +100,9 @@ class MetadataLane:
         if self._suspicion is None:
             lane.call(message, on_reply=self._on_subscribed, timeout_s=self._subscribe_s)
         else:
-            self._suspicion.call(lane, message, on_reply=self._on_subscribed, timeout_s=self._subscribe_s)
+            self._suspicion.call_with_hang_detection(
+                lane, message, on_reply=self._on_subscribed, timeout_s=self._subscribe_s
+            )
         self._opened(lane)
 
     def _on_subscribed(self, reply: AnyMessage | LaneError) -> None:

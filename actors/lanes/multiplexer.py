@@ -22,11 +22,20 @@ from logeion.wire.errors import UnknownServerError
 from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
 from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_valid_bundle
 from .errors import LaneClosed, LaneError
-from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, decode_request_number, pack, parse_frame_size, unpack
+from .frames import (
+    ANSWER,
+    LANE_MAX,
+    LANE_SHIFT,
+    REQUEST_MAX,
+    decode_frame,
+    decode_request_number,
+    encode_frame,
+    parse_frame_size,
+)
 from .send_order import QueuedFrame, SendOrder
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import make_frame_stream
-from .turn_ends import at_turn_end
+from .turn_ends import make_end_of_turn_scheduler
 
 HELLO_S = 5.0
 # A lane with more unsent bytes than this is congested.
@@ -88,7 +97,7 @@ class Multiplexer:
         """``dialled`` is lane 0 on the side that has dialled, None on the other. ``process`` is said in each ``Hello``
         of this side. ``on_begun`` is called when ``shared`` is known."""
         self.loop = loop
-        self._plan_bundle = at_turn_end(loop, self._send_bundle)
+        self._plan_bundle = make_end_of_turn_scheduler(loop, self._send_bundle)
         # Whether further lanes can be opened; None until the peer has introduced itself.
         self.shared: bool | None = None
         # The other end, if this process has both ends, and how many frames this end has given to the socket.
@@ -167,7 +176,7 @@ class Multiplexer:
         for frame in self._order.drop_lane_frames(number):
             leaves = leaves and FileRange not in map(type, frame.buffers)
             if leaves:
-                self._order.put(number, frame)
+                self._order.enqueue_frame(number, frame)
             elif frame.on_sent is not None:
                 frame.on_sent()
         self.send_control_message(number, LaneEnded(reason=reason))
@@ -176,9 +185,9 @@ class Multiplexer:
 
     def send_control_message(self, lane: int, message: Message) -> None:
         """Send a message that is neither a request nor an answer."""
-        self.send(lane, *pack(lane << LANE_SHIFT, message, ()), None)
+        self.send_frame(lane, *encode_frame(lane << LANE_SHIFT, message, ()), None)
 
-    def send(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], object] | None) -> None:
+    def send_frame(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], object] | None) -> None:
         """Send a frame of this lane after those before it; ``on_sent`` as in ``FrameStream.write``."""
         if self._bundle.parts:
             self._send_bundle()
@@ -189,7 +198,7 @@ class Multiplexer:
             return
         if not order.waiting:
             stream.write((), self._write_queued_frames)
-        order.put(lane, QueuedFrame(buffers, size, on_sent))
+        order.enqueue_frame(lane, QueuedFrame(buffers, size, on_sent))
 
     def try_add_to_bundle(self, lane: int, number: int, message: Message, payload: bytes | Sequence[Buffer]) -> bool:
         """Put the message, with a copy of its payload, into the ``Bundle`` that leaves after this turn of the loop.
@@ -257,7 +266,7 @@ class Multiplexer:
 
     def _on_frame(self, frame: Frame) -> None:
         try:
-            number, message, payload = unpack(frame.view)
+            number, message, payload = decode_frame(frame.view)
         except msgspec.DecodeError as error:
             self.close(f"the peer sent an unknown or damaged message: {error}")
             return

@@ -45,7 +45,7 @@ def is_exempt_from_faults(me: Hello, peer: Hello) -> bool:
     return peer.to == STEERING or peer.kind == "command" or (me.node == peer.node and "node" in (me.kind, peer.kind))
 
 
-def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
+def injected_delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
     """How long a message of ``peer`` is held back; infinite across a network partition."""
     if is_exempt_from_faults(me, peer):
         return 0.0
@@ -74,7 +74,7 @@ def _blocks_traffic(fault: Fault, me: Hello, peer: Hello) -> bool:
     return across and (fault.verb == "partition" or (fault.verb == "one-way" and _is_target(fault, me)))
 
 
-def stall_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> float:
+def flapping_and_loss_delay_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> float:
     """How long the message that arrives now waits for a flapping network, and for its lost packets."""
     found = 0.0
     for fault in faults:
@@ -116,8 +116,12 @@ class NetworkFaults:
 
     def hold_if_delayed(self, lane: Tapped, number: int, message: AnyMessage, frame: Frame) -> bool:
         """Keep this message if it is delayed, and say whether it is."""
-        stall = stall_s(self.faults, lane.owner, lane.peer, time.time() * 1000) if lane.peer is not None else 0.0
-        if lane not in self.held and not stall and not self._delay_s(lane):
+        stall = (
+            flapping_and_loss_delay_s(self.faults, lane.owner, lane.peer, time.time() * 1000)
+            if lane.peer is not None
+            else 0.0
+        )
+        if lane not in self.held and not stall and not self._injected_delay_s(lane):
             return False
         if self._bytes + len(frame.view) > HELD_MAX:
             lane.close("a fault holds back too many bytes")
@@ -128,13 +132,13 @@ class NetworkFaults:
             self._deliver_due_messages(lane)
         return True
 
-    def _delay_s(self, lane: Tapped) -> float:
-        return delay_s(self.faults, lane.owner, lane.peer) if lane.peer is not None else 0.0
+    def _injected_delay_s(self, lane: Tapped) -> float:
+        return injected_delay_s(self.faults, lane.owner, lane.peer) if lane.peer is not None else 0.0
 
     def _deliver_due_messages(self, lane: Tapped) -> None:
         if (timer := self._timers.pop(lane, None)) is not None:
             timer.cancel()
-        queue, delay = self.held[lane], self._delay_s(lane)
+        queue, delay = self.held[lane], self._injected_delay_s(lane)
         while queue:
             due = queue[0][0] + (LOST_S if math.isinf(delay) else delay)
             if self.faults and not lane.closed and due > self._loop.time():

@@ -30,7 +30,7 @@ class NewConnection:
         """The peer's first bytes, which stay unread; empty if the peer has left. Only before TLS."""
         return await self._retry_while_blocked(partial(self.sock.recv, 4, socket.MSG_PEEK))
 
-    async def begin_tls(
+    async def run_tls_handshake(
         self, context: ssl.SSLContext, *, host: str | None = None, thread: Executor | None = None
     ) -> None:
         """Do the TLS handshake: as the client of ``host``, else as the server. ``thread`` does the calculations."""

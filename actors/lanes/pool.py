@@ -146,10 +146,10 @@ class LanePool(Generic[Key]):
         lane = self.get(key)
         if lane is None and key not in self._dialling and self._loop.time() >= self._redial_at.get(key, -math.inf):
             dialling = self._dialling[key] = _Dialling()
-            dialling.task = spawn(self._loop, self._connect(key, dialling))
+            dialling.task = spawn(self._loop, self._dial_and_notify_waiters(key, dialling))
         return lane
 
-    async def _connect(self, key: Key, dialling: _Dialling) -> None:
+    async def _dial_and_notify_waiters(self, key: Key, dialling: _Dialling) -> None:
         try:
             lane = await self._dial(key)
             # A dial that was given up may still end, if it has missed its cancellation.

@@ -33,13 +33,13 @@ class PortFile:
 
     async def choose_port(self, addresses: list[str], port: int, *, first: bool) -> int:
         """The port to bind; raises ConfigError if it is taken."""
-        kept, supervisor = self._read()
+        kept, supervisor = self._read_port_and_supervisor()
         if kept and supervisor == self._supervisor:
             return kept
         if not first:
             for _ in range(int(FIRST_S * 100)):
                 await asyncio.sleep(0.01)
-                kept, supervisor = self._read()
+                kept, supervisor = self._read_port_and_supervisor()
                 if kept and supervisor == self._supervisor:
                     return kept
             raise ConfigError(f"the first gateway did not take its port within {FIRST_S:.0f} s; see its log")
@@ -53,7 +53,7 @@ class PortFile:
 
     def save_port(self, port: int) -> None:
         """Write down the bound port. A port that is not shared can do without the file: the command chose it."""
-        if self._read() == (port, self._supervisor):
+        if self._read_port_and_supervisor() == (port, self._supervisor):
             return
         if self.shared:
             self._path.with_suffix(f".{self._supervisor}.{port}").touch()
@@ -65,7 +65,7 @@ class PortFile:
         except OSError as error:
             log.warning("%s: cannot be written: %s", self._path, error.strerror)
 
-    def _read(self) -> tuple[int, int]:
+    def _read_port_and_supervisor(self) -> tuple[int, int]:
         try:
             if self.shared:
                 (file,) = self._path.parent.glob(f"{self._path.name}.{self._supervisor}.*")

@@ -46,7 +46,7 @@ class SendOrder:
         """How many bytes of this lane wait."""
         return self._sizes.get(lane, 0)
 
-    def put(self, lane: int, frame: QueuedFrame) -> None:
+    def enqueue_frame(self, lane: int, frame: QueuedFrame) -> None:
         """This frame leaves after those that the lane has waiting."""
         frames = self._frames.get(lane)
         if frames is None:

@@ -200,7 +200,7 @@ class FrameStream:
                 if part is None:
                     self._split_into_frames(data, count)
                     if pool.poisons and not isinstance(data, bytes):
-                        pool.poison(data)
+                        pool.overwrite_freed_buffer(data)
                 else:
                     self._have += count
                     self._on_partial_frame_data(part)
@@ -311,7 +311,7 @@ class FrameStream:
         if size and at_once and len(parts) <= IOV_MAX:
             # Most messages leave at once and whole, without a place in the queue.
             try:
-                sent = self._send_at_once(parts, size)
+                sent = self._try_send_immediately(parts, size)
             except (BlockingIOError, InterruptedError):
                 pass
             except OSError as error:
@@ -330,7 +330,7 @@ class FrameStream:
         if self.waiting > self._high:
             self.congested = True
 
-    def _send_at_once(self, parts: list[Buffer], size: int) -> int:
+    def _try_send_immediately(self, parts: list[Buffer], size: int) -> int:
         """Send what the socket takes of these ``size`` bytes in memory; returns how many."""
         return self.sock.sendmsg(parts) if len(parts) > 1 else self._send(parts[0])  # type: ignore[arg-type]
 

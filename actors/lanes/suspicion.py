@@ -87,9 +87,9 @@ class Suspicion:
             wait.listed = True
             self._waiting[wait] = None
         if wait.due < self._alarm.at:
-            self._alarm.set(wait.due)
+            self._alarm.set_if_earlier(wait.due)
 
-    def call(
+    def call_with_hang_detection(
         self,
         lane: Lane,
         message: Message,
@@ -108,7 +108,7 @@ class Suspicion:
 
         lane.call(message, payload, on_reply=on_response, timeout_s=timeout_s)
 
-    async def request(
+    async def request_with_hang_detection(
         self, lane: Lane, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float
     ) -> AnyMessage:
         """``lane.request`` for a request that a healthy peer answers at once."""
@@ -140,12 +140,12 @@ class Suspicion:
             late[lane] = probe if late.get(lane, probe) is not None else None
         for lane, probe in late.items():
             if probe is not None:
-                self.call(lane, probe, on_reply=lambda reply: None, timeout_s=PROBE_S)
+                self.call_with_hang_detection(lane, probe, on_reply=lambda reply: None, timeout_s=PROBE_S)
             elif lane.peer is not None:
                 self._report_suspect_peer(lane.peer, now)
         if self._waiting:
             earliest = min([wait.due for wait in self._waiting])
-            self._alarm.set(max(earliest, now + REST_S * len(self._waiting)))
+            self._alarm.set_if_earlier(max(earliest, now + REST_S * len(self._waiting)))
 
     def _report_suspect_peer(self, peer: Hello, now: float) -> None:
         if now >= self._reports_until:

@@ -29,7 +29,7 @@ class Taps:
         self.network_faults: NetworkFaults | None = None
         self._leases: dict[str, asyncio.TimerHandle] = {}
 
-    def read_trace(self, loop: asyncio.AbstractEventLoop, actor: str, after_us: int) -> list[Line]:
+    def start_or_read_trace(self, loop: asyncio.AbstractEventLoop, actor: str, after_us: int) -> list[Line]:
         """The newer lines of this actor's trace. The first call begins the trace."""
         if actor in self.traces:
             self._leases[actor].cancel()
@@ -44,7 +44,7 @@ class Taps:
         del self.traces[actor]
         self.on = bool(self.traces or self.network_faults)
 
-    def set_faults(self, loop: asyncio.AbstractEventLoop, faults: Sequence[Fault]) -> None:
+    def set_network_faults(self, loop: asyncio.AbstractEventLoop, faults: Sequence[Fault]) -> None:
         """Obey these delays and network partitions, and no others."""
         network_faults = self.network_faults or NetworkFaults(loop)
         network_faults.set_faults(faults)
@@ -69,7 +69,7 @@ class Taps:
         if trace is None or peer is None or peer.to == STEERING or isinstance(message, AnySteeringMessage):
             return
         name = peer.actor if peer.node == me.node or peer.topic_id is None else f"{peer.actor}@{peer.node}"
-        trace.add(kind, name, abs(number) & REQUEST_MAX, message, sum(map(len, payload)))
+        trace.record_message(kind, name, abs(number) & REQUEST_MAX, message, sum(map(len, payload)))
 
 
 taps: Final[Taps] = Taps()

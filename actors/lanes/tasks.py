@@ -12,10 +12,10 @@ T = TypeVar("T")
 def spawn(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """A task whose exception ends the actor that owns the loop. The caller holds the task while it runs."""
     task = loop.create_task(work)
-    task.add_done_callback(_raise_error)
+    task.add_done_callback(_reraise_task_exception)
     return task
 
 
-def _raise_error(task: asyncio.Task[Any]) -> None:
+def _reraise_task_exception(task: asyncio.Task[Any]) -> None:
     if not task.cancelled():
         task.result()

@@ -16,7 +16,7 @@ from logeion.wire.errors import ConfigError
 from ..settings.config import Config
 from ..settings.listeners import Listener
 from . import pem
-from .watched import Watched, read_file
+from .watched import Watched, read_configured_file
 
 # The ciphers of TLS 1.2: forward secrecy and authenticated encryption, as in TLS 1.3.
 CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -77,8 +77,8 @@ def _http_tls_settings(config: Config) -> _Plan:
 def _registry_tls_settings(config: Config) -> _Plan:
     """The registry requires a client's certificate if all listeners do. It asks for one if that can name a user."""
     listeners, own = config.listeners, config.registry
-    like = Listener(client_auth="requested" if listeners.name_users_by_certificate else "none")
-    if not own.anonymous and all(listener.client_auth == "required" for listener in listeners.all()):
+    like = Listener(client_auth="requested" if listeners.any_takes_user_from_cert else "none")
+    if not own.anonymous and all(listener.client_auth == "required" for listener in listeners.all_listeners()):
         like = Listener(client_auth="required")
     if not config.tls.cert_file:
         like = replace(like, cert_file=listeners.cert_file, key_file=listeners.key_file)
@@ -86,23 +86,23 @@ def _registry_tls_settings(config: Config) -> _Plan:
     return plan._replace(section="registry", cert_file=own.cert_file, key_file=own.key_file) if own.cert_file else plan
 
 
-def listener_context(config: Config, listener: Listener) -> ssl.SSLContext:
+def listener_ssl_context(config: Config, listener: Listener) -> ssl.SSLContext:
     """The present context of a Kafka listener."""
-    return _file_watched_contexts(_listener_tls_settings(config, listener)).get().port
+    return _file_watched_contexts(_listener_tls_settings(config, listener)).get_or_reload().port
 
 
-def cluster_context(config: Config, *, dials: bool) -> ssl.SSLContext:
+def cluster_ssl_context(config: Config, *, dials: bool) -> ssl.SSLContext:
     """The present context for one end of a connection between hosts. Each end checks the other's certificate."""
-    ends = _file_watched_contexts(_cluster_tls_settings(config)).get()
+    ends = _file_watched_contexts(_cluster_tls_settings(config)).get_or_reload()
     return ends.peer if dials else ends.port
 
 
-def http_context(config: Config) -> ssl.SSLContext:
+def admin_http_ssl_context(config: Config) -> ssl.SSLContext:
     """A context for the admin HTTP's whole life."""
     return _auto_reloading_context(_http_tls_settings(config))
 
 
-def registry_context(config: Config) -> ssl.SSLContext:
+def registry_ssl_context(config: Config) -> ssl.SSLContext:
     """A context for the schema registry's whole life."""
     return _auto_reloading_context(_registry_tls_settings(config))
 
@@ -112,26 +112,32 @@ def _auto_reloading_context(plan: _Plan) -> ssl.SSLContext:
     watched = _file_watched_contexts(plan)
 
     def use_current_certificate(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, context: object) -> None:
-        connection.context = watched.get().port
+        connection.context = watched.get_or_reload().port
 
-    first = watched.get().port
+    first = watched.get_or_reload().port
     first.sni_callback = use_current_certificate
     return first
 
 
 def find_certificate_problems(config: Config) -> list[str]:
     """Why other nodes or clients would refuse the certificates that this node shows."""
-    plans = [_listener_tls_settings(config, listener) for listener in config.listeners.all() if listener.uses_tls]
+    plans = [
+        _listener_tls_settings(config, listener) for listener in config.listeners.all_listeners() if listener.uses_tls
+    ]
     plans += [_http_tls_settings(config), *([_cluster_tls_settings(config)] if config.cluster.voters else [])]
-    plans += [_registry_tls_settings(config)] if config.registry.on and config.registry_cert_file() else []
-    found = (_find_certificate_problem(plan, _file_watched_contexts(plan).get()) for plan in plans if plan.cert_file)
+    plans += [_registry_tls_settings(config)] if config.registry.is_enabled and config.registry_cert_file() else []
+    found = (
+        _find_certificate_problem(plan, _file_watched_contexts(plan).get_or_reload())
+        for plan in plans
+        if plan.cert_file
+    )
     return list(dict.fromkeys(filter(None, found)))
 
 
 def certificate_lacks_hostname(config: Config, listener: Listener, host: str) -> bool:
     """Whether a client refuses the listener's certificate only because that does not name this host."""
     plan = _listener_tls_settings(config, listener)
-    ends = _file_watched_contexts(plan).get()
+    ends = _file_watched_contexts(plan).get_or_reload()
     if _find_certificate_problem(plan, ends):
         return False
     ends.peer.check_hostname = True
@@ -162,7 +168,7 @@ def _build_context_pair(plan: _Plan) -> _Ends:
         peer = new_ssl_context(dials=True)
         peer.check_hostname = False
         # The file may also hold a key, so only its certificates are loaded.
-        chain = pem.extract_certificates(read_file(f"{plan.section}.cert_file", plan.cert_file))
+        chain = pem.extract_certificates(read_configured_file(f"{plan.section}.cert_file", plan.cert_file))
         with contextlib.suppress(ssl.SSLError, ValueError):
             peer.load_verify_locations(cadata=b"".join(chain))
     if all(plan.apart):
@@ -171,12 +177,12 @@ def _build_context_pair(plan: _Plan) -> _Ends:
 
 
 def _check_separate_authorities(of_nodes: str, of_clients: str, chains: tuple[str, ...]) -> None:
-    nodes, clients = read_file("cluster.ca_file", of_nodes), read_file("tls.ca_file", of_clients)
+    nodes, clients = read_configured_file("cluster.ca_file", of_nodes), read_configured_file("tls.ca_file", of_clients)
     links: list[bytes] = []
     for name in chains:
         # A file that cannot be read is reported by the port that shows it.
         with contextlib.suppress(ConfigError):
-            links += pem.extract_certificates(read_file("cert_file", name))
+            links += pem.extract_certificates(read_configured_file("cert_file", name))
     if pem.trusts_any(pem.extract_certificates(nodes), pem.extract_certificates(clients), links):
         raise ConfigError(
             "cluster.ca_file and tls.ca_file share an authority, or the cluster's has signed the clients', so every "
@@ -231,13 +237,13 @@ def _build_context(plan: _Plan, *, dials: bool) -> ssl.SSLContext:
     context.verify_mode = _VERIFY[plan.peer_auth]
     _load_certificate(context, plan)
     if plan.ca_file:
-        load_authorities(context, "cluster.ca_file" if plan.section == "cluster" else "tls.ca_file", plan.ca_file)
+        load_ca_certificates(context, "cluster.ca_file" if plan.section == "cluster" else "tls.ca_file", plan.ca_file)
     return context
 
 
-def load_authorities(context: ssl.SSLContext, setting: str, name: str) -> None:
+def load_ca_certificates(context: ssl.SSLContext, setting: str, name: str) -> None:
     """Let the context trust the authorities in this file."""
-    text = read_file(setting, name)
+    text = read_configured_file(setting, name)
     try:
         context.load_verify_locations(name)
     except OSError as error:
@@ -251,12 +257,12 @@ def _load_certificate(context: ssl.SSLContext, plan: _Plan) -> None:
     def read_key_password() -> bytes:
         if not plan.password_file:
             raise ConfigError(f"the key in {key_file} is encrypted: set tls.key_password_file")
-        return read_file("tls.key_password_file", plan.password_file, secret=True).rstrip(b"\r\n")
+        return read_configured_file("tls.key_password_file", plan.password_file, secret=True).rstrip(b"\r\n")
 
-    chain = read_file(f"{plan.section}.cert_file", plan.cert_file)
+    chain = read_configured_file(f"{plan.section}.cert_file", plan.cert_file)
     if b"CERTIFICATE-----" not in chain:
         raise ConfigError(f"{plan.section}.cert_file {plan.cert_file} holds no certificate in PEM")
-    if b"PRIVATE KEY-----" not in read_file(f"{plan.section}.key_file", key_file):
+    if b"PRIVATE KEY-----" not in read_configured_file(f"{plan.section}.key_file", key_file):
         raise ConfigError(f"{key_file} holds no private key in PEM: set {plan.section}.key_file to the key's file")
     try:
         context.load_cert_chain(plan.cert_file, key_file, read_key_password)

@@ -13,7 +13,7 @@ import socket
 import ssl
 from typing import Any
 
-from logeion.host import read_into, set_receive_low_watermark, set_tcp_cork
+from logeion.host import pread_into_buffer, set_receive_low_watermark, set_tcp_cork
 from logeion.wire.buffers import Buffer, FileRange
 
 from .stream import FrameStream
@@ -61,7 +61,7 @@ class TlsStream(FrameStream):
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
             raise BlockingIOError from None
         if len(data) == most:
-            self._read_rest_soon()
+            self._schedule_pending_tls_read()
         return data
 
     def _decrypt_into(self, room: Any) -> int:
@@ -78,27 +78,27 @@ class TlsStream(FrameStream):
                 raise
             self._on_write_error(error)
         if have == size:
-            self._read_rest_soon()
+            self._schedule_pending_tls_read()
         return have
 
     def _update_read_registration(self) -> None:
         super()._update_read_registration()
-        self._read_rest_soon()
+        self._schedule_pending_tls_read()
 
-    def _read_rest_soon(self) -> None:
+    def _schedule_pending_tls_read(self) -> None:
         """The rest of a record waits in OpenSSL, where the loop does not see it."""
         if self._registered and not self._reads_soon and self._tls.pending():
             self._reads_soon = True
-            self.loop.call_soon(self._read_rest)
+            self.loop.call_soon(self._read_pending_tls_bytes)
 
-    def _read_rest(self) -> None:
+    def _read_pending_tls_bytes(self) -> None:
         self._reads_soon = False
         if self._registered and self._tls.pending():
             self._on_readable()
 
     # Out
 
-    def _send_at_once(self, parts: list[Buffer], size: int) -> int:
+    def _try_send_immediately(self, parts: list[Buffer], size: int) -> int:
         if size > RECORD:
             return 0
         try:
@@ -136,7 +136,7 @@ class TlsStream(FrameStream):
             room = _gathered[have : have + len(part)]
             if not isinstance(part, FileRange):
                 room[:] = memoryview(part)[: len(room)]
-            elif read_into(part.fd, room, part.position) < len(room):
+            elif pread_into_buffer(part.fd, room, part.position) < len(room):
                 raise OSError(0, "the file ended before the end of a range")
             have += len(room)
             if have == len(_gathered):

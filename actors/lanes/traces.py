@@ -51,13 +51,15 @@ class Trace:
         self._lines: deque[Line] = deque(maxlen=4 * LINES_PER_S)
         self._second = self._count = self._last_us = 0
 
-    def add(self, kind: str, peer: str, request: int, message: msgspec.Struct | str, size: int) -> None:
+    def record_message(self, kind: str, peer: str, request: int, message: msgspec.Struct | str, size: int) -> None:
         """Note a message with ``size`` bytes of payload. ``request`` pairs a request with its answer; 0 for neither."""
         self._roll_rate_window()
         self._count += 1
         if self._count <= LINES_PER_S:
             text = message if isinstance(message, str) else summarize_message(message)
-            self._append(kind, (f"#{request} " if request else "") + text + (f" +{size} bytes" if size else ""), peer)
+            self._append_line(
+                kind, (f"#{request} " if request else "") + text + (f" +{size} bytes" if size else ""), peer
+            )
 
     def lines_after(self, at_us: int) -> list[Line]:
         """The lines that are newer than this time."""
@@ -68,10 +70,10 @@ class Trace:
         second = int(time.monotonic())
         if second != self._second:
             if self._count > LINES_PER_S:
-                self._append("note", f"{self._count - LINES_PER_S} more messages of this second are not shown", "")
+                self._append_line("note", f"{self._count - LINES_PER_S} more messages of this second are not shown", "")
             self._second, self._count = second, 0
 
-    def _append(self, kind: str, text: str, peer: str) -> None:
+    def _append_line(self, kind: str, text: str, peer: str) -> None:
         # Readers go on after a time, so no two lines have the same time.
         self._last_us = max(self._last_us + 1, time.time_ns() // 1000)
         self._lines.append(Line(self._last_us, kind, text, peer))

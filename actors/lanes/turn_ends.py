@@ -9,7 +9,7 @@ from functools import partial
 from .scopes import scope_of
 
 
-def at_turn_end(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> Callable[[], object]:
+def make_end_of_turn_scheduler(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> Callable[[], object]:
     """A function whose each call has the callback run after the others of that turn, as this loop's actor.
 
     The loop of a node's process needs no further poll of its sockets for that. Any other loop takes the next turn.

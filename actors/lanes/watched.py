@@ -34,7 +34,7 @@ class Watched(Generic[T]):
         self._again = math.inf
         self._value = load()
 
-    def get(self) -> T:
+    def get_or_reload(self) -> T:
         """The value for the files as they are now.
 
         The last good value stays while the files are unusable: a certificate and its key are replaced one by one.
@@ -61,7 +61,7 @@ class Watched(Generic[T]):
         log.info("read again: %s", ", ".join(self._names))
 
 
-def read_file(setting: str, name: str, *, secret: bool = False) -> bytes:
+def read_configured_file(setting: str, name: str, *, secret: bool = False) -> bytes:
     """The file that a setting names. Only owner and group may use a ``secret`` file. Raises ``ConfigError``."""
     try:
         mode = os.stat(name).st_mode

@@ -13,7 +13,7 @@ PADDED_TO = -102
 WATCH_NOTICES: Final = 256
 
 
-def leader_socket(topic_id: str, partition: int) -> str:
+def leader_socket_name(topic_id: str, partition: int) -> str:
     """The name under which the leader of this partition listens."""
     return f"{LEADER_SOCKETS}{topic_id}-{partition}"
 

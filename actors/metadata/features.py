@@ -89,7 +89,7 @@ def format_level(feature: str, level: int) -> str:
     return f"{level} (Kafka's {KAFKAS[level]})" if feature == METADATA_VERSION and level in KAFKAS else str(level)
 
 
-def supports(features: Mapping[str, Sequence[int]], name: str, level: int) -> bool:
+def supports_feature_level(features: Mapping[str, Sequence[int]], name: str, level: int) -> bool:
     """Whether a node with these ``features`` supports this level of the feature ``name``; level 0 means without it."""
     if not level:
         return True
@@ -100,13 +100,13 @@ def supports(features: Mapping[str, Sequence[int]], name: str, level: int) -> bo
 def check_security_supported(image: MetadataImage) -> None:
     """Raises ``UnsupportedVersionError`` while a registered node could not read users, ACLs or quotas."""
     for node, broker in sorted(image.brokers.items()):
-        if not supports(broker.features, SECURITY, 1):
+        if not supports_feature_level(broker.features, SECURITY, 1):
             raise UnsupportedVersionError(
                 f"node {node} runs a release without users, ACLs and quotas: upgrade it first"
             )
 
 
-def writes_kafka_format(image: MetadataImage) -> bool:
+def writes_offsets_in_kafka_format(image: MetadataImage) -> bool:
     """Whether ``__consumer_offsets`` gets Kafka's records. Every node that supports transactions can read them."""
     return image.features.get(TRANSACTION_VERSION, 0) > 0
 
@@ -116,6 +116,6 @@ def nodes_without_object_store(image: MetadataImage) -> list[int]:
     return sorted(node for node, broker in image.brokers.items() if STORE not in broker.features)
 
 
-def all_support(image: MetadataImage, name: str, level: int) -> bool:
+def all_nodes_support_level(image: MetadataImage, name: str, level: int) -> bool:
     """Whether every registered node supports this level, finalised or not."""
-    return all(supports(broker.features, name, level) for broker in image.brokers.values())
+    return all(supports_feature_level(broker.features, name, level) for broker in image.brokers.values())

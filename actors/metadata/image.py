@@ -72,7 +72,7 @@ class BrokerRegistered(MetadataEntry, frozen=True, kw_only=True):
     listener: str = "PLAINTEXT"
     more_listeners: dict[str, tuple[str, int]] = {}
 
-    def address(self, listener: str) -> tuple[str, int] | None:
+    def listener_address(self, listener: str) -> tuple[str, int] | None:
         """Where clients reach the listener of this name; None if the node has no such listener."""
         return (self.host, self.port) if listener == self.listener else self.more_listeners.get(listener)
 
@@ -220,7 +220,7 @@ class MetadataImage:
     ``version`` grows with each record, so anything derived from the whole image can be cached by it. ``defaults`` apply
     where a topic's configuration has no value, before Kafka's defaults. They are ``own_defaults``, from the node's
     configuration, and over them the settings made at run time for all brokers, and then those for this ``node``.
-    Over all of them stands ``safety``, the same on all nodes. Only an ``indexed`` image answers ``partitions_of``.
+    Over all of them stands ``safety``, the same on all nodes. Only an ``indexed`` image answers ``partitions_on_node``.
     """
 
     def __init__(
@@ -296,8 +296,8 @@ class MetadataImage:
             case BrokerChanged():
                 broker = self.brokers.get(record.node)
                 if broker is not None and broker.broker_epoch == record.broker_epoch:
-                    _set_membership(self.fenced, record.node, record.fenced and not record.unregistered)
-                    _set_membership(self.shutting_down, record.node, record.shutting_down)
+                    _add_or_discard(self.fenced, record.node, record.fenced and not record.unregistered)
+                    _add_or_discard(self.shutting_down, record.node, record.shutting_down)
                     if record.unregistered:
                         del self.brokers[record.node]
                     self.brokers_changed = self.version
@@ -351,9 +351,9 @@ class MetadataImage:
             case MirrorStop():
                 self.mirror_stops[record.topic_id, record.partition] = record
             case TierStarted() | TierEnded() | TierRemoved():
-                self._apply_tier(record)
+                self._apply_tier_record(record)
 
-    def _apply_tier(self, record: TierRecord) -> None:
+    def _apply_tier_record(self, record: TierRecord) -> None:
         match record:
             case TierStarted() if record.topic_id in self.topics:
                 self.tiers[record.topic_id] = record.tier_id
@@ -407,7 +407,7 @@ class MetadataImage:
 
     def _recompute_defaults(self) -> None:
         self.safety = safest_settings(self._configs) if SAFETY_VERSION in self.features else {}
-        self.defaults = self.defaults_with(())
+        self.defaults = self.topic_defaults_after_changes(())
 
     def _apply_group_config(self, record: ConfigChanged) -> None:
         values = dict(self._groups.get(record.name, _NOTHING))
@@ -426,7 +426,7 @@ class MetadataImage:
         if record.resource in ("broker", SAFETY):
             self._recompute_defaults()
         if record.resource == "topic" and record.key in THROTTLED:
-            _set_membership(self.throttled, record.name, not THROTTLED.isdisjoint(values))
+            _add_or_discard(self.throttled, record.name, not THROTTLED.isdisjoint(values))
         if record.resource == QUORUM:
             host, _, port = values.get(ADDRESS, "").rpartition(":")
             if host and port.isdigit():
@@ -469,9 +469,9 @@ class MetadataImage:
 
     def is_cordoned(self, node: int) -> bool:
         """Whether this node takes no new replicas."""
-        return "*" in self.configs_of("broker", str(node)).get(CORDONED, "")
+        return "*" in self.config_overrides("broker", str(node)).get(CORDONED, "")
 
-    def is_eligible(self, node: int) -> bool:
+    def is_eligible_for_isr(self, node: int) -> bool:
         """Whether this node may lead and be in an ISR: registered, not fenced, not shutting down."""
         return node in self.brokers and node not in self.fenced and node not in self.shutting_down
 
@@ -489,7 +489,7 @@ class MetadataImage:
         return self.topics.get(topic_id)
 
     @property
-    def uses_store(self) -> bool:
+    def uses_remote_storage(self) -> bool:
         """Whether there is a tiered topic or a pending removal."""
         return bool(self.tiers or self.tier_removals)
 
@@ -512,7 +512,7 @@ class MetadataImage:
         for topic in self.topics.values():
             yield from topic.partitions.values()
 
-    def partitions_of(self, node: int) -> list[PartitionChanged]:
+    def partitions_on_node(self, node: int) -> list[PartitionChanged]:
         """The partitions that have a replica on this node."""
         assert self._indexed
         topics = self.topics
@@ -538,7 +538,7 @@ class MetadataImage:
         """The partitions whose reassignment is under way."""
         return [state for state in self.partitions() if state.adding or state.removing]
 
-    def configs_of(self, resource: str, name: str) -> Mapping[str, str]:
+    def config_overrides(self, resource: str, name: str) -> Mapping[str, str]:
         """What was set on this resource (``topic`` by name), without any default."""
         if resource == "group":
             return self._groups.get(name, _NOTHING)
@@ -547,9 +547,9 @@ class MetadataImage:
     @property
     def unacknowledged_losses(self) -> Mapping[str, str]:
         """The losses that no operator has acknowledged: a sentence for each partition or node."""
-        return self.configs_of(LOSS, "")
+        return self.config_overrides(LOSS, "")
 
-    def defaults_with(self, changes: Iterable[ConfigChanged], *, shared: bool = True) -> dict[str, str]:
+    def topic_defaults_after_changes(self, changes: Iterable[ConfigChanged], *, shared: bool = True) -> dict[str, str]:
         """The ``defaults`` as they will be once these changes are applied; unless ``shared``, without ``safety``."""
         configs = {where: dict(values) for where, values in self._configs.items() if where[0] in ("broker", SAFETY)}
         for change in changes:
@@ -563,42 +563,42 @@ class MetadataImage:
                 found[key] = setting.value
         return found
 
-    def safety_by_node(self, key: str) -> dict[int, str]:
+    def safety_setting_by_node(self, key: str) -> dict[int, str]:
         """The value of this safety setting that each node uses below ``safety.version`` 1."""
         return values_by_node(self._configs, key)
 
     def explicit_configs(self) -> Iterator[ConfigChanged]:
         """All configuration keys that are set on any resource."""
         for resource, name in (*self._configs, *(("group", name) for name in self._groups)):
-            for key, value in self.configs_of(resource, name).items():
+            for key, value in self.config_overrides(resource, name).items():
                 yield ConfigChanged(resource=resource, name=name, key=key, value=value)
 
     def configured_resource_names(self, resource: str) -> list[str]:
         """The names of the resources of this kind that have any key set."""
         return [*self._groups] if resource == "group" else [name for kind, name in self._configs if kind == resource]
 
-    def broker_config(self, key: str) -> str | None:
+    def dynamic_broker_config(self, key: str) -> str | None:
         """The value of this key that was set at run time for this node, or else for all brokers."""
-        own, everywhere = self.configs_of("broker", str(self.node)), self.configs_of("broker", "")
+        own, everywhere = self.config_overrides("broker", str(self.node)), self.config_overrides("broker", "")
         return own.get(key, everywhere.get(key))
 
-    def topic_configs(self, name: str) -> dict[str, str]:
+    def effective_topic_configs(self, name: str) -> dict[str, str]:
         """The topic's effective configuration; keys that are absent have Kafka's default. Topics may share it."""
-        own = self.configs_of("topic", name)
+        own = self.config_overrides("topic", name)
         return {**self.defaults, **own} if own else self.defaults
 
-    def topic_config(self, name: str, key: str) -> str:
+    def topic_config_value(self, name: str, key: str) -> str:
         """One key of the topic's effective configuration, Kafka's default included."""
-        value = self.configs_of("topic", name).get(key, self.defaults.get(key))
+        value = self.config_overrides("topic", name).get(key, self.defaults.get(key))
         return TOPIC_CONFIGS[key].default if value is None else value
 
     def min_isr(self, name: str) -> int:
         """The topic's ``min.insync.replicas``. A partition with fewer replicas needs only as many as it has."""
-        return int(self.topic_config(name, "min.insync.replicas"))
+        return int(self.topic_config_value(name, "min.insync.replicas"))
 
     def allows_unclean_election(self, name: str) -> bool:
         """Whether a replica that may lack records may lead if no other replica can."""
-        return self.topic_config(name, "unclean.leader.election.enable").strip().lower() == "true"
+        return self.topic_config_value(name, "unclean.leader.election.enable").strip().lower() == "true"
 
     def snapshot_records(self) -> list[MetadataRecord]:
         """A snapshot: applied to an empty image with the same ``own_defaults``, these records make this image again."""
@@ -655,7 +655,7 @@ def _metric_name(name: str) -> str:
     return name.replace(".", "_")
 
 
-def _set_membership(among: set[T], item: T, present: bool) -> None:
+def _add_or_discard(among: set[T], item: T, present: bool) -> None:
     if present:
         among.add(item)
     else:

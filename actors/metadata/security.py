@@ -48,7 +48,7 @@ class Acl(msgspec.Struct, frozen=True, order=True, array_like=True, gc=False):
     permission: int
 
     @property
-    def pattern(self) -> Pattern:
+    def resource_pattern(self) -> Pattern:
         """The resources that the rule is about."""
         return self.resource_type, self.pattern_type, self.name
 
@@ -99,15 +99,15 @@ class SecurityImage:
         self.size += self.size_change(record)
         match record:
             case CredentialChanged():
-                _set_nested(self.credentials, record.user, record.mechanism, record.credential)
+                _set_or_delete_nested(self.credentials, record.user, record.mechanism, record.credential)
             case QuotaChanged():
-                _set_nested(self.quotas, record.entity, record.key, record.value)
+                _set_or_delete_nested(self.quotas, record.entity, record.key, record.value)
             case AclChanged(acl=acl):
-                rules = self.acls.get(acl.pattern, {}).get(acl.principal, set())
+                rules = self.acls.get(acl.resource_pattern, {}).get(acl.principal, set())
                 self.acl_count -= len(rules)
                 (rules.discard if record.removed else rules.add)(acl)
                 self.acl_count += len(rules)
-                _set_nested(self.acls, acl.pattern, acl.principal, rules or None)
+                _set_or_delete_nested(self.acls, acl.resource_pattern, acl.principal, rules or None)
         # Last, so that what a Coordinator's thread derives meanwhile does not pass for the new version.
         self.version += 1
 
@@ -123,7 +123,9 @@ class SecurityImage:
             case QuotaChanged():
                 return msgspec.structs.replace(record, value=self.quotas.get(record.entity, {}).get(record.key))
             case AclChanged(acl=acl):
-                return AclChanged(acl=acl, removed=acl not in self.acls.get(acl.pattern, {}).get(acl.principal, ()))
+                return AclChanged(
+                    acl=acl, removed=acl not in self.acls.get(acl.resource_pattern, {}).get(acl.principal, ())
+                )
 
     def size_change(self, record: SecurityRecord) -> int:
         """By how many bytes the record would change ``size``."""
@@ -158,7 +160,7 @@ def _stored_size(record: SecurityRecord) -> int:
     return encoded_size(record)
 
 
-def _set_nested(tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:
+def _set_or_delete_nested(tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:
     table = tables.setdefault(outer, {})
     if value is None:
         table.pop(inner, None)

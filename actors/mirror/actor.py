@@ -40,7 +40,7 @@ class MirrorShell(Shell):
         )
         self.mirrors: Mirrors = Mirrors(cluster, peers)
         self._metadata = cluster.follow_metadata(spec.run_dir, self._on_metadata_applied)
-        while not await cluster.confirmation.catch_up():
+        while not await cluster.confirmation.catch_up_metadata():
             log.warning("waiting for the leader of the metadata quorum, which knows the state of each mirror")
         self.mirrors.on_metadata_changed()
         self.listen(m.MIRROR)
@@ -73,7 +73,7 @@ class MirrorShell(Shell):
         if message.force:
             return await promotion.prepare_forced_promotion(self.mirrors, message.name, deadline)
         if node is None or node == self.spec.node:
-            return await promotion.Orderly(self.mirrors, message.name, deadline).prepare()
+            return await promotion.Orderly(self.mirrors, message.name, deadline).prepare_promotion()
         # That node first gets our metadata, so two nodes cannot pass the question back and forth.
         passed = replace(message, applied=self._cluster.applied)
         try:

@@ -104,14 +104,14 @@ class Copier:
             async with asyncio.timeout_at(min(times, default=None)):
                 await self._woken.wait()
 
-    def status(self) -> list[PartitionStatus]:
+    def partition_statuses(self) -> list[PartitionStatus]:
         """The progress of each assigned partition."""
         return sorted((copy.status() for copy in self._copies.values()), key=lambda row: (row.topic, row.partition))
 
     async def run(self) -> None:
-        """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``status``."""
+        """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``partition_statuses``."""
         for work in (self._read_target_logs, self._follow_metadata, self._start_fetchers):
-            self._job.start(work)
+            self._job.start_task(work)
         await self._job.wait()
 
     async def _start_fetchers(self) -> None:
@@ -119,7 +119,7 @@ class Copier:
             for copy in self._copies.values():
                 if copy.leader >= 0 and copy.leader not in self._fetchers and copy.step is not Step.STOPPED:
                     self._fetchers.add(copy.leader)
-                    self._job.start(self._copy_from, copy.leader)
+                    self._job.start_task(self._copy_from_source_broker, copy.leader)
             await self._wait_for_work()
 
     def _copies_at_step(self, *steps: Step, broker: int | None = None) -> list[Copy]:
@@ -138,7 +138,10 @@ class Copier:
         while True:
             while not self._due_copies(Step.END, Step.TAIL):
                 await self._wait_for_work(copy.due_at for copy in self._copies_at_step(Step.END, Step.TAIL))
-            for step, read in ((Step.END, self._read_ends), (Step.TAIL, self._read_tails)):
+            for step, read in (
+                (Step.END, self._fetch_target_end_offsets),
+                (Step.TAIL, self._fetch_target_last_batches),
+            ):
                 if copies := self._due_copies(step):
                     try:
                         await read(copies)
@@ -148,23 +151,23 @@ class Copier:
             self._wake_tasks()
             await asyncio.sleep(LINGER_S if self._due_copies(Step.TAIL) else GATHER_S)
 
-    async def _read_ends(self, copies: list[Copy]) -> None:
+    async def _fetch_target_end_offsets(self, copies: list[Copy]) -> None:
         if self._node not in self._target.metadata.brokers:
             await self._target.refresh(())
         asked = [apis.PartitionCopy(copy.assigned.topic_id, copy.assigned.partition) for copy in copies]
         asked_ms = self._now_ms()
-        for copy, result in zip(copies, await self._copy_records(asked, self._own_purpose), strict=True):
+        for copy, result in zip(copies, await self._send_copy_records_request(asked, self._own_purpose), strict=True):
             if error := partition_error(result):
                 copy.on_target_failed(str(error), self._now())
             elif copy.step is Step.END:
                 copy.on_target_end(result, asked_ms)
 
-    async def _read_tails(self, copies: list[Copy]) -> None:
+    async def _fetch_target_last_batches(self, copies: list[Copy]) -> None:
         def make_fetch_partition(copy: Copy) -> apis.FetchPartition:
             return apis.FetchPartition(copy.assigned.partition, -1, copy.tail_offset, partition_max_bytes=FETCH_BYTES)
 
         rows = [(copy, copy.assigned.topic_id, make_fetch_partition(copy)) for copy in copies]
-        for copy, data in await _fetch(self._target, self._node, self._own_purpose, rows, FETCH_BYTES):
+        for copy, data in await _fetch_partitions(self._target, self._node, self._own_purpose, rows, FETCH_BYTES):
             try:
                 if data.error_code:
                     raise error_from_code(data.error_code, "read the copy's last batch")
@@ -173,7 +176,9 @@ class Copier:
             except errors.KafkaError as error:
                 copy.on_target_failed(str(error), self._now())
 
-    async def _copy_records(self, copies: list[apis.PartitionCopy], purpose: str) -> list[apis.PartitionCopied]:
+    async def _send_copy_records_request(
+        self, copies: list[apis.PartitionCopy], purpose: str
+    ) -> list[apis.PartitionCopied]:
         return await copy_records(self._target, self._node, self._mirror, copies, timeout_s=APPEND_S, purpose=purpose)
 
     async def _follow_metadata(self) -> None:
@@ -203,7 +208,7 @@ class Copier:
             return
         for copy in copies:
             try:
-                copy.check_source_topic_id(metadata.topic(copy.assigned.topic).topic_id)
+                copy.check_source_topic_id(metadata.require_topic(copy.assigned.topic).topic_id)
                 copy.on_source_leader(
                     *metadata.leader_epoch_and_topic_id(copy.assigned.topic, copy.assigned.partition)[:2]
                 )
@@ -211,21 +216,21 @@ class Copier:
                 # The metadata raises the same object each time, whose traceback would grow.
                 copy.on_source_failed(str(error.with_traceback(None)), self._now())
 
-    async def _copy_from(self, broker: int) -> None:
+    async def _copy_from_source_broker(self, broker: int) -> None:
         purpose = f"{self._own_purpose} from {broker}"
-        appending = self._job.start(self._append, [], purpose)
+        appending = self._job.start_task(self._append_to_target, [], purpose)
         try:
             while any(copy.leader == broker and copy.step is not Step.STOPPED for copy in self._copies.values()):
-                await self._throttle()
+                await self._wait_for_rate_limit()
                 appends: list[Append] = []
                 if bounds := self._due_copies(Step.BOUNDS, broker=broker):
-                    appends = await self._read_bounds(broker, purpose, bounds)
+                    appends = await self._fetch_source_offset_bounds(broker, purpose, bounds)
                 # A request must not name a partition twice, so a deletion goes alone.
                 if copies := [] if appends else self._due_copies(Step.FETCH, broker=broker):
-                    appends = await self._read_batches(broker, purpose, copies)
+                    appends = await self._fetch_source_batches(broker, purpose, copies)
                 if appends:
                     await appending
-                    appending = self._job.start(self._append, appends, purpose)
+                    appending = self._job.start_task(self._append_to_target, appends, purpose)
                 if not bounds and not copies:
                     await self._wait_for_work(
                         copy.due_at for copy in self._copies_at_step(Step.BOUNDS, Step.FETCH, broker=broker)
@@ -239,7 +244,7 @@ class Copier:
         self._fetchers.remove(broker)
         self._wake_tasks()
 
-    async def _throttle(self) -> None:
+    async def _wait_for_rate_limit(self) -> None:
         """Waits until the limit allows all that was fetched."""
         while True:
             now, rate = self._now(), self.bytes_per_s
@@ -275,7 +280,7 @@ class Copier:
         if any(copy.turn != turn or copy.unsaved_state() for copy, turn in turns.items()):
             self._wake_tasks()
 
-    async def _read_bounds(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
+    async def _fetch_source_offset_bounds(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
         async def fetch_offsets(timestamp: int) -> dict[Copy, int]:
             topics: dict[str, list[apis.ListOffsetsPartition]] = {}
             for (name, index), copy in by_name.items():
@@ -305,7 +310,7 @@ class Copier:
                     )
         return deletions
 
-    async def _read_batches(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
+    async def _fetch_source_batches(self, broker: int, purpose: str, copies: list[Copy]) -> list[Append]:
         def make_fetch_partition(copy: Copy) -> apis.FetchPartition:
             return apis.FetchPartition(copy.assigned.partition, copy.epoch, copy.fetch_offset, partition_max_bytes=size)
 
@@ -314,7 +319,7 @@ class Copier:
         rows = [(copy, copy.assigned.source_id, make_fetch_partition(copy)) for copy in copies]
         appends, asked_ms = [], self._now_ms()
         with self._handle_source_errors(copies) as counts:
-            answers = await _fetch(self._source, broker, purpose, rows, size)
+            answers = await _fetch_partitions(self._source, broker, purpose, rows, size)
             now_ms = self._now_ms()
             for copy, data in answers:
                 records, key = _records_view(data), (copy.assigned.topic_id, copy.assigned.partition)
@@ -328,7 +333,7 @@ class Copier:
                     self._copies[key] = self._copies.pop(key)
         return appends
 
-    async def _append(self, appends: list[Append], purpose: str) -> None:
+    async def _append_to_target(self, appends: list[Append], purpose: str) -> None:
         if not (appends := [append for append in appends if append.generation == append.copy.generation]):
             return
         began = self._now()
@@ -336,7 +341,7 @@ class Copier:
         try:
             outcomes = [
                 result.end if result.matched else _format_append_error(result)
-                for result in await self._copy_records([append.request for append in appends], purpose)
+                for result in await self._send_copy_records_request([append.request for append in appends], purpose)
             ]
         except errors.LogeionError as error:
             outcomes = [str(error)] * len(appends)
@@ -358,7 +363,7 @@ def format_source_error(error: errors.LogeionError) -> str:
     return str(error)
 
 
-async def _fetch(
+async def _fetch_partitions(
     cluster: Cluster, node: int, purpose: str, rows: list[tuple[Copy, str, apis.FetchPartition]], size: int
 ) -> list[tuple[Copy, apis.PartitionData]]:
     """One fetch, with open transactions. Each row has its topic's id. Raises LogeionError."""

@@ -21,7 +21,7 @@ async def query_leaders(
 ) -> None:
     """Call ``ask`` once for each leader, with its partitions. Errors and late answers are dropped."""
 
-    async def try_leader(node: int, led: list[Place]) -> None:
+    async def query_leader_ignoring_errors(node: int, led: list[Place]) -> None:
         with contextlib.suppress(LogeionError):
             await ask(node, led)
 
@@ -33,8 +33,8 @@ async def query_leaders(
             by_leader: dict[int, list[Place]] = {}
             for place in places:
                 with contextlib.suppress(LogeionError):
-                    by_leader.setdefault(cluster.metadata.leader(*place), []).append(place)
-            await asyncio.gather(*(try_leader(node, led) for node, led in by_leader.items()))
+                    by_leader.setdefault(cluster.metadata.leader_id(*place), []).append(place)
+            await asyncio.gather(*(query_leader_ignoring_errors(node, led) for node, led in by_leader.items()))
 
 
 async def fetch_end_offsets(
@@ -43,9 +43,9 @@ async def fetch_end_offsets(
     """The high watermarks that are told in time, or the last ``stable`` offsets. ``at`` may ask for the starts."""
     ends: dict[Place, int] = {}
 
-    async def query_leader(node: int, led: list[Place]) -> None:
+    async def fetch_offsets_from_leader(node: int, led: list[Place]) -> None:
         rows = await list_offsets(cluster, node, partitions_by_topic(led), at, isolation=int(stable))
         ends.update((place, row.offset) for place, row in rows.items() if not row.error_code and row.offset >= 0)
 
-    await query_leaders(cluster, places, query_leader, within_s)
+    await query_leaders(cluster, places, fetch_offsets_from_leader, within_s)
     return ends

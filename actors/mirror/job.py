@@ -19,16 +19,16 @@ class Job(Component):
         self._ended = asyncio.Event()
         self._error: Exception | None = None
 
-    def start(self, work: Callable[..., Awaitable[None]], *arguments: object) -> asyncio.Task[None]:
+    def start_task(self, work: Callable[..., Awaitable[None]], *arguments: object) -> asyncio.Task[None]:
         """Run ``work(*arguments)`` as a task of this job."""
 
-        async def run() -> None:
+        async def run_and_end_job_on_error() -> None:
             try:
                 await work(*arguments)
             except Exception as error:
                 self.end(error)
 
-        return self.spawn(run())
+        return self.spawn(run_and_end_job_on_error())
 
     def end(self, error: Exception | None = None) -> None:
         """Cancel the tasks. Only the first call counts."""

@@ -8,7 +8,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from functools import cached_property
 
-from logeion.client.admin.mirror_source import source_cluster
+from logeion.client.admin.mirror_source import build_source_cluster
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import Metadata
 from logeion.wire.apis import MetadataResponse
@@ -20,7 +20,7 @@ from .. import messages as m
 from ..component import Component
 from ..gateway.core.requests import Deadline, commit_and_wait_applied
 from ..kinds import MIRROR_JOB
-from ..metadata.features import MIRROR_OPTIONS, all_support
+from ..metadata.features import MIRROR_OPTIONS, all_nodes_support_level
 from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
 from ..node.admin.connections import UserCluster
 from ..node.monitor.peers import Peers
@@ -88,10 +88,10 @@ class LocalMirror(Component):
         return stored is not None and _immutable_fields(stored) == _immutable_fields(self.stored)
 
     @cached_property
-    def source(self) -> Cluster:
+    def source_client(self) -> Cluster:
         """Raises ConfigError or OSError if this node cannot load the TLS files."""
         definition = self.stored.definition
-        source = source_cluster(
+        source = build_source_cluster(
             definition.source,
             self.stored.secrets,
             scratch=self._run_dir,
@@ -104,15 +104,15 @@ class LocalMirror(Component):
         return source
 
     @cached_property
-    def sync(self) -> Sync:
-        """Raises as ``source`` does."""
+    def synchronizer(self) -> Sync:
+        """Raises as ``source_client`` does."""
         return Sync(
             self.stored.definition,
-            self.source,
+            self.source_client,
             self.target,
             active=lambda: self.is_compatible_with(self._cluster.image.mirrors.get(self.name)),
             stopped=lambda: shares.stopped_partitions(self._cluster.image),
-            confirm=lambda: self._cluster.confirmation.confirm(REQUEST_S),
+            confirm=lambda: self._cluster.confirmation.wait_for_confirmation(REQUEST_S),
             promoted=lambda: shares.promoted_topics(self._cluster.image),
             memory=self._memory,
         )
@@ -120,7 +120,7 @@ class LocalMirror(Component):
     def describe_local_progress(self) -> MirrorDescription:
         """This node's part of the mirror's description."""
         self._update_assignment()
-        rows = self._copier.status() if self._copier else []
+        rows = self._copier.partition_statuses() if self._copier else []
         for topic, number in self._resting:
             end, source_end = (ends.get((topic, number), -1) for ends in (self._ends, self._source_ends))
             rows.append(PartitionStatus(topic=topic, partition=number, state=PAUSED, end=end, source_end=source_end))
@@ -128,8 +128,8 @@ class LocalMirror(Component):
             definition=self.stored.definition,
             state=self.stored.state,
             partitions=rows,
-            problems=[*self._failures.values(), *(self.sync.problems if self._syncs else ())],
-            notes=[*starts.describe_skipped_offsets(self._cluster.image, self.name), *self.sync.notes]
+            problems=[*self._failures.values(), *(self.synchronizer.problems if self._syncs else ())],
+            notes=[*starts.describe_skipped_offsets(self._cluster.image, self.name), *self.synchronizer.notes]
             if self._syncs
             else [],
         )
@@ -193,7 +193,7 @@ class LocalMirror(Component):
             return
         self._followed, self._resting = image.version, []
         copied, in_all = [], 0
-        definition, stores = image.mirrors[self.name].definition, all_support(image, MIRROR_OPTIONS, 1)
+        definition, stores = image.mirrors[self.name].definition, all_nodes_support_level(image, MIRROR_OPTIONS, 1)
         for leader, assigned in shares.mirrored_partitions(image, self.name):
             rests = self.stored.state == PAUSED or (assigned.topic_id, assigned.partition) in image.mirror_stops
             in_all += not rests
@@ -212,7 +212,7 @@ class LocalMirror(Component):
 
     async def _run_copier(self) -> None:
         self._copier = copier = Copier(
-            self.source,
+            self.source_client,
             self.target,
             mirror=self.name,
             node=self._cluster.node,
@@ -238,7 +238,7 @@ class LocalMirror(Component):
                 self._has_news.clear()
                 await self._has_news.wait()
             # A node that was cut off judges by an old end of the log. So it first learns whether it still leads.
-            if await cluster.confirmation.confirm(REQUEST_S, began=cluster.loop.time()):
+            if await cluster.confirmation.wait_for_confirmation(REQUEST_S, began=cluster.loop.time()):
                 request = m.StopCopies(name=self.name, stops=self._unsaved_states()[:STOPS_MAX])
                 with contextlib.suppress(KafkaError):
                     await commit_and_wait_applied(cluster, request, m.Recorded, Deadline(REQUEST_S))
@@ -251,7 +251,7 @@ class LocalMirror(Component):
             await self._has_resting.wait()
             places = self._resting
             self._ends = await fetch_end_offsets(self.target, places, REQUEST_S)
-            self._source_ends = await fetch_end_offsets(self.source, places, REQUEST_S) if places else {}
+            self._source_ends = await fetch_end_offsets(self.source_client, places, REQUEST_S) if places else {}
             if self._resting:
                 await asyncio.sleep(ENDS_S)
             else:
@@ -261,15 +261,15 @@ class LocalMirror(Component):
         """Wait until it is this node's turn, and return when the turn ends."""
         cluster = self._cluster
         await self._wait_until(lambda: shares.syncing_node(cluster.image) == cluster.node)
-        sync = self.sync
+        sync = self.synchronizer
         try:
-            await self.source.start()
+            await self.source_client.start()
         except LogeionError as error:
             # The first round would tell this only after all its retries.
             sync.problems = [f"at the source: {format_source_error(error)}"]
         job = Job(self.loop)
-        job.start(sync.run)
-        turn = job.start(self._wait_until, lambda: shares.syncing_node(cluster.image) != cluster.node)
+        job.start_task(sync.run)
+        turn = job.start_task(self._wait_until, lambda: shares.syncing_node(cluster.image) != cluster.node)
         turn.add_done_callback(lambda _: job.end())
         self._syncs = True
         try:

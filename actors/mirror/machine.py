@@ -8,7 +8,7 @@ A copy begins by reading its own last batch, and fetches that batch from the sou
 after each error and each change of the source's leader. Beside the log, only its ``CopyProgress`` lasts.
 
 If the source deletes records before they are copied, the log here would get a hole. So the copy either stops, or
-deletes all that it has and begins again at the source's start: see ``_may_skip``.
+deletes all that it has and begins again at the source's start: see ``_may_skip_deleted_records``.
 
 See docs/design/mirrors.md#detecting-a-changed-source.
 """
@@ -171,7 +171,7 @@ class Copy:
         return self._first and self.position == 0 and not self._is_saved_as_first_copy
 
     @property
-    def _may_skip(self) -> bool:
+    def _may_skip_deleted_records(self) -> bool:
         """Whether the records here may go with the source's. Nobody relies on an unfinished or a purged copy."""
         return self._first or self.assigned.follow_start or self.assigned.topic.endswith(PURGED)
 
@@ -182,7 +182,7 @@ class Copy:
         return max(offset, self._source_start)
 
     @property
-    def _is_new(self) -> bool:
+    def _has_never_had_records(self) -> bool:
         """Whether the log here has never had a record. Retention may also have left it empty."""
         return self._empty and (self._start == 0 or self.position == self._begun_at)
 
@@ -214,7 +214,7 @@ class Copy:
         """The source's metadata names this leader."""
         if (leader, epoch) != (self.leader, self.epoch):
             self.leader, self.epoch = leader, epoch
-            self._invalidate_comparison()
+            self._reset_continuity_check()
 
     def check_source_topic_id(self, source_id: str) -> None:
         """The source's metadata names this id for the topic."""
@@ -224,7 +224,7 @@ class Copy:
 
     def on_offset_out_of_range(self) -> None:
         """The source may lack the offset. Only ListOffsets tells for sure: a new leader's high watermark may lag."""
-        self._invalidate_comparison()
+        self._reset_continuity_check()
         self.step = Step.BOUNDS
 
     def on_source_bounds(self, start: int, end: int) -> PartitionCopy | None:
@@ -232,7 +232,7 @@ class Copy:
         self._told_start, self.source_end = start, end
         if end < self.position:
             self.stop(mirrors.TRUNCATED, f"the source's log ends at offset {end}, but the copy at {self.position}")
-        elif start > self.position and not (self._is_new or self._may_skip):
+        elif start > self.position and not (self._has_never_had_records or self._may_skip_deleted_records):
             self.stop(
                 mirrors.DELETED,
                 f"the source deleted offsets {self.position} to {start - 1} before their copy",
@@ -265,7 +265,7 @@ class Copy:
         if self._stop or not self._verify_continuity(records, batches, end):
             return None
         batches = [(at, header) for at, header in batches if header.next_offset > self.position]
-        if self._may_lack_deletions([header for _, header in batches], now_ms):
+        if self._may_have_missed_tombstones([header for _, header in batches], now_ms):
             self.stop(
                 mirrors.COMPACTED,
                 f"the copy was behind for longer than delete.retention.ms, and the source has compacted offsets from "
@@ -318,7 +318,7 @@ class Copy:
             self._compared = True
         return self._compared
 
-    def _may_lack_deletions(self, headers: list[BatchHeader], now_ms: int) -> bool:
+    def _may_have_missed_tombstones(self, headers: list[BatchHeader], now_ms: int) -> bool:
         """Whether the source may have dropped a tombstone or a marker that concerns a record here.
 
         It keeps those for ``delete.retention.ms`` after the compaction that removes their records. That compaction came
@@ -355,7 +355,7 @@ class Copy:
             return None
         append = PartitionCopy(self.assigned.topic_id, self.assigned.partition, self.position)
         if self._trim_to > self._start:
-            if self._is_new:
+            if self._has_never_had_records:
                 self._begun_at = self._trim_to
             self._start = append.pad_to = append.trim_to = self._trim_to
         if batches:
@@ -406,19 +406,19 @@ class Copy:
 
     def _schedule_retry(self, error: str, now: float, asked_at: float) -> None:
         if not self._stop:
-            self._invalidate_comparison()
+            self._reset_continuity_check()
             if not self._failures:
                 self._failing_since = asked_at
             self._failures += 1
             self._error = error if now - self._failing_since >= SHOWN_AFTER_S else ""
             self.due_at = now + backoff_delay_s(self._failures, RETRY_S, RETRY_MAX_S)
 
-    def _invalidate_comparison(self) -> None:
+    def _reset_continuity_check(self) -> None:
         self.turn += 1
         self._compared, self._source_start = False, 0
 
     def stop(self, state: str, reason: str, advice: str = WAY_OUT) -> None:
         """Ends the copy. The log here stays as it is."""
         if not self._stop:
-            self._invalidate_comparison()
+            self._reset_continuity_check()
             self.step, self._stop, self._error = Step.STOPPED, state, f"{reason}; {advice}"

@@ -50,7 +50,7 @@ class Orderly:
     def __init__(self, service: Mirrors, name: str, deadline: Deadline) -> None:
         self._service, self._mirror, self._deadline = service, service.get_running_mirror(name), deadline
 
-    async def prepare(self) -> m.PromotionPrepared:
+    async def prepare_promotion(self) -> m.PromotionPrepared:
         """Raises ``PolicyViolationError``, which clients do not retry. The mirror then goes on as before."""
         name = self._mirror.name
         try:
@@ -70,11 +70,11 @@ class Orderly:
         mirror, cluster = self._mirror, self._service.cluster
         if mirror.stored.state == mirrors.PAUSED:
             raise _NotReady(f"it is paused; resume it, or {FORCE}")
-        await mirror.source.start()
-        await mirror.sync.run_round(groups=False)
-        await cluster.confirmation.catch_up()
+        await mirror.source_client.start()
+        await mirror.synchronizer.run_sync_round(groups=False)
+        await cluster.confirmation.catch_up_metadata()
         places = [_topic_partition(row) for row in await self._fetch_progress()]
-        ends = await self._fetch_all_end_offsets(mirror.source, places)
+        ends = await self._fetch_all_end_offsets(mirror.source_client, places)
         quiet, patience = Deadline(QUIET_S), Deadline(self._deadline.remaining_s / 2)
         while True:
             await self._check_source_idle(ends)
@@ -85,21 +85,21 @@ class Orderly:
                 raise _NotReady(f"not all is copied: {_join_truncated(behind)}; try again later, or {FORCE}")
             await asyncio.sleep(AGAIN_S)
         await self._check_no_open_transactions(
-            mirror.source, ends, "at the source", "let its producer end it, or wait for its timeout"
+            mirror.source_client, ends, "at the source", "let its producer end it, or wait for its timeout"
         )
         await self._check_no_open_transactions(mirror.target, ends, "only in the copy", "--force aborts it")
-        await mirror.sync.run_round(final=True)
+        await mirror.synchronizer.run_sync_round(final=True)
         problems, notes = (
-            list(mirror.sync.problems),
-            [*mirror.sync.notes, *shares.unselected_copy_notes(cluster.image, mirror.stored)],
+            list(mirror.synchronizer.problems),
+            [*mirror.synchronizer.notes, *shares.unselected_copy_notes(cluster.image, mirror.stored)],
         )
         if problems:
             raise _NotReady(f"{_join_truncated(problems, '; ')}; correct that, or {FORCE}")
-        if mirror.sync.reading:
+        if mirror.synchronizer.reading:
             # A member that has crashed or is static stays in its group for a while. Only a commit shows that it runs.
-            before = mirror.sync.reading
+            before = mirror.synchronizer.reading
             await asyncio.sleep(COMMITS_S)
-            if groups := await mirror.sync.find_groups_moved_since(before):
+            if groups := await mirror.synchronizer.find_groups_moved_since(before):
                 raise _NotReady(
                     f"groups still commit at the source ({_join_truncated(groups)}); stop their consumers first"
                 )
@@ -112,7 +112,7 @@ class Orderly:
             for (topic, number), end in sorted(ends.items())
         ]
         notes += await starts.build_promotion_notes(
-            cluster.image, mirror.name, mirror.target, mirror.source, rows, self._deadline.remaining_s / 2
+            cluster.image, mirror.name, mirror.target, mirror.source_client, rows, self._deadline.remaining_s / 2
         )
         checked = dict(Counter(row.topic for row in rows))
         report = PromotionReport(topics=list(checked), partitions=rows, notes=notes)
@@ -147,7 +147,7 @@ class Orderly:
             await asyncio.sleep(AGAIN_S)
 
     async def _check_source_idle(self, ends: dict[Place, int]) -> None:
-        now = await self._fetch_all_end_offsets(self._mirror.source, list(ends))
+        now = await self._fetch_all_end_offsets(self._mirror.source_client, list(ends))
         if moved := [place for place in ends if now[place] != ends[place]]:
             raise _NotReady(f"the source still gets records in {_format_partitions(moved)}; stop its producers first")
 
@@ -184,16 +184,16 @@ async def prepare_forced_promotion(service: Mirrors, name: str, deadline: Deadli
     try:
         async with asyncio.timeout(deadline.remaining_s / 3):
             async with asyncio.timeout(SOURCE_S):
-                await mirror.source.start()
-            source = mirror.source
+                await mirror.source_client.start()
+            source = mirror.source_client
             # The operator may have paused the mirror to keep the source's later changes out.
             if before.state == mirrors.PAUSED:
                 problems.append("topics, settings and offsets of groups have not followed since the pause")
             else:
-                await mirror.sync.run_round(final=True)
-                problems = list(mirror.sync.problems)
-                notes = [*mirror.sync.notes, *shares.unselected_copy_notes(service.cluster.image, before)]
-                await service.cluster.confirmation.catch_up()
+                await mirror.synchronizer.run_sync_round(final=True)
+                problems = list(mirror.synchronizer.problems)
+                notes = [*mirror.synchronizer.notes, *shares.unselected_copy_notes(service.cluster.image, before)]
+                await service.cluster.confirmation.catch_up_metadata()
     except (LogeionError, OSError) as error:
         cause = str(error) or "no answer came in time"
         problems.append(f"the newest topics, settings and offsets of groups may be missing: {cause}")
@@ -247,7 +247,7 @@ async def _find_open_transactions(
     found: list[OpenTransaction] = []
     answered: set[Place] = set()
 
-    async def query_leader(node: int, led: list[Place]) -> None:
+    async def collect_open_transactions(node: int, led: list[Place]) -> None:
         producers = await describe_producers_on_broker(target, node, led)
         answered.update(led)
         found.extend(
@@ -261,7 +261,7 @@ async def _find_open_transactions(
             if producer.open_from is not None
         )
 
-    await query_leaders(target, places, query_leader, within_s)
+    await query_leaders(target, places, collect_open_transactions, within_s)
     found.sort(key=lambda transaction: (transaction.producer_id, transaction.topic, transaction.partition))
     return found, [place for place in places if place not in answered]
 

@@ -150,7 +150,7 @@ class Follower:
             where = min(changes)
             self.unready = f"lacks the source's progress in {where.topic}-{where.partition}: stop its workers here"
 
-    async def check_workers(self, theirs: Progresses, ends: Mapping[TopicPartition, int]) -> None:
+    async def check_no_workers_at_source(self, theirs: Progresses, ends: Mapping[TopicPartition, int]) -> None:
         """A job that a worker at the source takes from now on would run twice. Raises LogeionError."""
         assigned = {where for worker in (await self._source.queue(self._name)).members for where in worker.partitions}
         for where, (known, lag) in theirs.items():

@@ -24,14 +24,14 @@ def syncing_node(image: MetadataImage) -> int | None:
 def mirrored_partitions(image: MetadataImage, name: str) -> Iterator[tuple[int, Assigned]]:
     """Each partition of a mirror, with its leader. A topic without a source id is not yet known to be empty."""
     for topic in mirrored_topics(image, name):
-        own = image.configs_of("topic", topic.name)
+        own = image.config_overrides("topic", topic.name)
         if source_id := own.get(SOURCE_ID):
             # If the operator's retention here does not compact, the source's "compact" becomes an empty policy. Its
             # "compact,delete" becomes "delete", which the source may also have set itself.
-            policy = image.topic_config(topic.name, POLICY)
+            policy = image.topic_config_value(topic.name, POLICY)
             compacted = "compact" in policy or not policy
             may_be = compacted or POLICY in own
-            retention_ms = int(image.topic_config(topic.name, "delete.retention.ms")) if may_be else None
+            retention_ms = int(image.topic_config_value(topic.name, "delete.retention.ms")) if may_be else None
             for number, state in topic.partitions.items():
                 yield state.leader, Assigned(topic.name, topic.topic_id, number, source_id, retention_ms, compacted)
 
@@ -43,7 +43,7 @@ def stopped_partitions(image: MetadataImage) -> set[tuple[str, int]]:
 
 def promoted_topics(image: MetadataImage) -> set[str]:
     """The topics that were copies, and are writable now. They keep the id of their source."""
-    settings = ((topic.name, image.configs_of("topic", topic.name)) for topic in image.topics.values())
+    settings = ((topic.name, image.config_overrides("topic", topic.name)) for topic in image.topics.values())
     return {name for name, own in settings if own.get(SOURCE_ID) and not own.get(MARK)}
 
 

@@ -125,7 +125,7 @@ class Sync:
         while True:
             began, before, pause_s = loop.time(), self.problems, ROUND_S
             try:
-                await self.run_round()
+                await self.run_sync_round()
                 pause_s = min(max(ROUND_S, PAUSE_FACTOR * (loop.time() - began)), ROUND_MAX_S)
             except errors.LogeionError as error:
                 self.problems = [f"topics and group offsets do not follow: {said(error)}"]
@@ -134,7 +134,7 @@ class Sync:
                     log.warning("mirror %s: %s", self._name, problem)
             await asyncio.sleep(pause_s)
 
-    async def run_round(self, final: bool = False, *, groups: bool = True) -> None:
+    async def run_sync_round(self, final: bool = False, *, groups: bool = True) -> None:
         """One round. Raises LogeionError if a cluster does not answer.
 
         The ``final`` round before a promotion accepts no offsets that a transaction may still change. In that round,
@@ -180,25 +180,27 @@ class Sync:
         else:
             self._add_note(UNREADY, name)
 
-    def _check_active(self) -> None:
+    def _check_mirror_active(self) -> None:
         if not self._active():
             raise ClientError("the mirror has ended")
 
     async def _confirm_still_active(self) -> None:
         if self._confirm is not None and not await self._confirm():
             raise ClientError("the metadata quorum does not answer, so the mirror may have been promoted")
-        self._check_active()
+        self._check_mirror_active()
 
     # Topics
 
     async def _fetch_source_topics(self) -> dict[str, TopicState]:
-        topics, failed = await reads.topic_states(self._source, self._definition)
+        topics, failed = await reads.fetch_topic_states(self._source, self._definition)
         self._problems += [f"{name} cannot be described at the source: {error}" for name, error in failed.items()]
         return await self._drop_recreated_topics(topics)
 
     async def _drop_recreated_topics(self, topics: Mapping[str, TopicState]) -> dict[str, TopicState]:
         """Settings and offsets are read by name. They count only if the source still has the same topic afterwards."""
-        ids = {topic.name: topic.topic_id for topic in await reads.selected_topics(self._source, self._definition)}
+        ids = {
+            topic.name: topic.topic_id for topic in await reads.fetch_selected_topics(self._source, self._definition)
+        }
         if self._definition.source_cluster_id not in ("", self._source.metadata.cluster_id):
             raise ClientError(f"another cluster, {self._source.metadata.cluster_id}, answers at the source's address")
         kept = {name: topic for name, topic in topics.items() if ids.get(name) == topic.topic_id}
@@ -207,7 +209,7 @@ class Sync:
 
     async def _sync_topics(self, topics: Mapping[str, TopicState], *, may_add: bool) -> dict[str, TopicState]:
         """Returns those of the source's topics that have a copy now."""
-        here, failed = await reads.topic_states(self._target, self._definition)
+        here, failed = await reads.fetch_topic_states(self._target, self._definition)
         defaults = await reads.fetch_topic_defaults(self._target)
         copies, new = {}, []
         for name, topic in topics.items():
@@ -229,7 +231,7 @@ class Sync:
                     marks = {MARK: self._name, SOURCE_ID: topic.topic_id}
                     self._remember_retention(topic, defaults)
                     new.append(reads.build_creatable_topic(topic, rules.initial_copy_settings(topic, defaults) | marks))
-        self._check_active()
+        self._check_mirror_active()
         for result in await reads.create_topics(self._target, new):
             if result.error_code:
                 error = error_from_code(result.error_code, f"{result.name} cannot be created", result.error_message)
@@ -245,7 +247,7 @@ class Sync:
 
     def _keep_longer_retention(self, topic: TopicState, here: TopicState) -> TopicState:
         self._memory.retention.pop(topic.name, None)
-        kept = rules.longer_retention(topic.settings, here.settings)
+        kept = rules.longer_retention_settings(topic.settings, here.settings)
         for name in kept:
             self._add_note(rules.format_retention_note(name, topic, kept), topic.name)
         return rules.with_settings(topic, kept)
@@ -264,9 +266,11 @@ class Sync:
             self._check_can_be_copy(topic, here, ())
             return
         self._check_can_be_copy(
-            topic, here, (await reads.fetch_all_offsets(self._target, reads.partitions_of([here]), reads.END)).values()
+            topic,
+            here,
+            (await reads.fetch_all_offsets(self._target, reads.all_topic_partitions([here]), reads.END)).values(),
         )
-        self._check_active()
+        self._check_mirror_active()
         await self._admin.alter_topic(topic.name, set_values={MARK: self._name}, unset=here.own & {SOURCE_ID})
         self._check_can_be_copy(
             topic, here, (await wait_for_mirror_mark(self._target, self._name, [topic.name])).values()
@@ -281,7 +285,7 @@ class Sync:
             raise ClientError(reason)
 
     async def _grow_and_configure_topic(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> None:
-        self._check_active()
+        self._check_mirror_active()
         if here.partitions < topic.partitions:
             await self._admin.grow_topic(topic.name, topic.partitions)
         changes, unset = rules.setting_changes(topic, here, defaults)
@@ -299,17 +303,19 @@ class Sync:
     async def _sync_groups(self, copies: Mapping[str, TopicState], final: bool) -> None:
         listed = {group.group: group for group in await Admin(self._source).groups()}
         offsets = await self._fetch_source_offsets(
-            [group for group in listed.values() if not _is_queue(group)], copies, final
+            [group for group in listed.values() if not _is_share_group(group)], copies, final
         )
         progress = await self._fetch_source_progress(
-            [name for name, group in listed.items() if _is_queue(group)], copies
+            [name for name, group in listed.items() if _is_share_group(group)], copies
         )
         self.reading = {}
         if not offsets and not progress:
             return
         copies, stopped = await self._drop_recreated_topics(copies), set(self._stopped())
         used = set[TopicPartition]().union(*offsets.values(), *progress.values())
-        partitions = [where for where in reads.partitions_of(copies.values()) if where in used and where not in stopped]
+        partitions = [
+            where for where in reads.all_topic_partitions(copies.values()) if where in used and where not in stopped
+        ]
         await self._target.refresh(copies)
         ends = await (reads.fetch_all_offsets if final else reads.fetch_available_offsets)(
             self._target, partitions, reads.END
@@ -351,7 +357,7 @@ class Sync:
                 )
                 await queue.sync_progress(progress[name], ends, has_workers=_has_members(here.get(name)))
                 if final and _has_members(listed[name]):
-                    await queue.check_workers(progress[name], ends)
+                    await queue.check_no_workers_at_source(progress[name], ends)
                 if queue.unready:
                     self._report_not_ready(name, f"the queue {name} {queue.unready}", final)
                 for text in queue.notes:
@@ -371,7 +377,7 @@ class Sync:
         if final:
             # Kafka tells of a first commit in an open transaction only if the request names its partition. With many
             # groups that takes too long for all, and such a transaction is most likely that of a member.
-            asked = reads.partitions_of(copies.values())
+            asked = reads.all_topic_partitions(copies.values())
             first = sorted(groups, key=_has_members, reverse=True)[: NAMED_MAX // max(len(asked), 1)]
             found = await calls.committed_for_groups(
                 [group.group for group in first], asked, stable=True, deadline_s=GROUP_S
@@ -419,9 +425,9 @@ class Sync:
                 raise errors.UnknownMemberIdError(group)
             if ours and offsets_to_commit():
                 # With many groups, ``ours`` is seconds old. A consumer here may have committed since.
-                ours = await self._groups.committed(group, deadline_s=GROUP_S)
+                ours = await self._groups.fetch_offsets_with_metadata(group, deadline_s=GROUP_S)
             changed = offsets_to_commit()
-            self._check_active()
+            self._check_mirror_active()
             await self._groups.commit(
                 group,
                 {where: committed.offset for where, committed in changed.items()},
@@ -452,7 +458,7 @@ class Sync:
         # A mirror may select a topic that another one has promoted. The source's denials must not lock its users out.
         copies = topics.keys() - promoted
         handed = rules.acls_of_migrated_apps(theirs, ours, promoted, copies)
-        denials = {acl for acl in rules.wanted_acls(theirs, ours, handed, copies) if acl.deny}
+        denials = {acl for acl in rules.desired_target_acls(theirs, ours, handed, copies) if acl.deny}
         self._memory.acls |= denials
         await self._admin.create_acls(sorted(denials - ours))
         return theirs
@@ -462,9 +468,9 @@ class Sync:
         # A promotion that came before these ACLs were read must be known.
         await self._confirm_still_active()
         handed = rules.acls_of_migrated_apps(theirs, ours, self._promoted(), copies)
-        wanted = rules.wanted_acls(theirs, ours, handed, copies)
+        wanted = rules.desired_target_acls(theirs, ours, handed, copies)
         # This has the ACLs that stand for one with a prefix, too.
-        granted = theirs | rules.wanted_acls(theirs, set(), handed, copies)
+        granted = theirs | rules.desired_target_acls(theirs, set(), handed, copies)
         memory.acls = (memory.acls | wanted) - handed
         # A copy outlives its source's topic. Without its denials, an ACL with * would open it.
         kept = {acl for acl in memory.acls & ours if acl.deny and not rules.should_mirror_acl(acl, copies)}
@@ -498,7 +504,7 @@ class Sync:
         memory.acls &= granted | kept
 
 
-def _is_queue(group: GroupListing) -> bool:
+def _is_share_group(group: GroupListing) -> bool:
     return group.kind.lower() == SHARE
 
 

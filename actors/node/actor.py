@@ -24,7 +24,7 @@ from ..lanes.cluster_port import HostPort
 from ..lanes.lane import Lane, socket_path
 from ..lanes.pool import LanePool
 from ..lanes.port_file import PortFile
-from ..lanes.tls import http_context
+from ..lanes.tls import admin_http_ssl_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
 from ..runtime.output.log_limit import LogLimit
@@ -41,7 +41,7 @@ from .cut_off import CutOffWatch
 from .disk import clean_shutdown
 from .disk.sweeper import Sweeper
 from .disk.watch import DiskWatch
-from .http.access import open_guard
+from .http.access import create_guard_and_save_tokens
 from .http.server import AdminPort
 from .http.view import NodeView
 from .leader_lookups import LeaderLookups
@@ -88,7 +88,7 @@ class NodeShell(Shell):
         self.identity: identity.Identity = identity.load_or_create(self.data_dir, spec.node, new_id, files)
         # The port is bound now, so that its address can be announced. HTTP is served later.
         self.admin: AdminPort = await self.open_admin_port()
-        voters = self.config.voters()
+        voters = self.config.voter_addresses()
         cores, memory = cpu_and_memory_limits()
         self.machine: NodeMachine = NodeMachine(
             spec.node,
@@ -120,7 +120,7 @@ class NodeShell(Shell):
         self._lanes: dict[str, Lane] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
-        self._alarm = Alarm(self.loop, lambda: self._step(events.Elapsed()))
+        self._alarm = Alarm(self.loop, lambda: self._post_event(events.Elapsed()))
         self._ready = self._swept = False
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
@@ -128,15 +128,15 @@ class NodeShell(Shell):
         self._blocking_limits = BlockingLimits(spec.node)
         self._certificates = CertificateWatch(self.system, self.config, spec.node)
         self._log_limit = LogLimit(self.loop.time)
-        self._sweeper = Sweeper(self.system, self.data_dir, self._step)
+        self._sweeper = Sweeper(self.system, self.data_dir, self._post_event)
         # Without another voter, no new leader could be elected while this disk hangs.
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
-        self._pinger = Pinger(self.system, self._step)
+        self._pinger = Pinger(self.system, self._post_event)
         for table in self.machine.tables:
             table.activity = self._pinger.process_activity
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
-        self.repairs: Repairs = Repairs(self, self.monitor, self._step)
+        self.repairs: Repairs = Repairs(self, self.monitor, self._post_event)
         self._inspector = Inspector(self, self.machine, self._lanes)
         self._injector = Injector(self, self.machine, self._inspector, self.repairs)
         self.steering: NodeSteering = NodeSteering(self, self.machine.state, self._inspector, self._injector)
@@ -147,7 +147,7 @@ class NodeShell(Shell):
             tell=lambda nodes: self._run_effect(events.ToGateways(message=m.CutOffJudged(nodes=nodes))),
             fault_cuts=self._injector.cuts_link_to,
         )
-        self._listeners = [self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)]
+        self._listeners = [self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane_opened)]
         self._hosts: HostPort | None = None
         self._detours: LanePool[int] | None = None
         if voters:
@@ -156,7 +156,7 @@ class NodeShell(Shell):
         self._controller_lane = ControllerLane(
             self.system,
             spec.run_dir,
-            step=self._step,
+            step=self._post_event,
             image=lambda: self.machine.image,
             applied=lambda: self.machine.state.applied,
             registration=self._build_registration,
@@ -167,9 +167,9 @@ class NodeShell(Shell):
     async def open_admin_port(self) -> AdminPort:
         """Bind the port of the admin HTTP, the same one again after a restart."""
         http = self.config.http
-        self._guard = open_guard(self.config, self.data_dir)
+        self._guard = create_guard_and_save_tokens(self.config, self.data_dir)
         file = PortFile(self.spec.run_dir / "admin-port", shared=False)
-        tls = http_context(self.config) if http.cert_file else None
+        tls = admin_http_ssl_context(self.config) if http.cert_file else None
         admin = AdminPort(http.bind, await file.choose_port(http.bind, http.port, first=True), tls)
         file.save_port(admin.port)
         return admin
@@ -210,14 +210,14 @@ class NodeShell(Shell):
         """Handle a message of the Supervisor."""
         if isinstance(message, (m.ActorsListed, m.ActorStarted, m.ActorExited)):
             self.steering.on_actor_report(message)
-            self._step(message)
+            self._post_event(message)
         if isinstance(message, m.ActorsListed):
             # A new lane begins with a list, and the old lane may have lost a message.
             self._needed = None
 
     # The machine and its effects
 
-    def _step(self, event: events.AnyEvent) -> None:
+    def _post_event(self, event: events.AnyEvent) -> None:
         """Let the machine take this event, after those that have come before."""
         self._events.append(event)
         if not self._stepping:
@@ -264,7 +264,7 @@ class NodeShell(Shell):
             self._reply_to_ready_waiters()
 
     def _broadcast_log_levels(self) -> None:
-        levels = self.machine.image.configs_of(LOGGER, str(self.spec.node))
+        levels = self.machine.image.config_overrides(LOGGER, str(self.spec.node))
         if levels != self._levels:
             self._levels = dict(levels)
             log_levels.apply_levels(self.config.log.level, levels)
@@ -306,7 +306,7 @@ class NodeShell(Shell):
             case m.LimitReached():
                 self._record_limit_report(effect)
             case events.Register():
-                self._controller_lane.register()
+                self._controller_lane.register_node()
             case events.ToGateways():
                 for actor in [effect.actor] if effect.actor is not None else list(self.machine.gateways.all):
                     lane = self._lanes.get(actor)
@@ -381,17 +381,17 @@ class NodeShell(Shell):
             cluster_port=cluster_port,
             boot_id=self._boot_id,
             mount_id=self._mount_id,
-            features=OFFERED_WITH_STORE if self.config.tiering.on else OFFERED,
-            listener=self.config.listeners.label,
+            features=OFFERED_WITH_STORE if self.config.tiering.is_enabled else OFFERED,
+            listener=self.config.listeners.effective_name,
             more_listeners={
-                listener.label: parse_address(advertised_host_port(listener), 0)
+                listener.effective_name: parse_address(advertised_host_port(listener), 0)
                 for listener in self.config.listeners.more
             },
         )
 
     # The actors of this host
 
-    def _on_lane(self, lane: Lane) -> None:
+    def _on_lane_opened(self, lane: Lane) -> None:
         peer = _peer_hello(lane)
         if peer.kind == "node":
             self.monitor.offsets.accept_lane(lane)
@@ -406,31 +406,31 @@ class NodeShell(Shell):
             self._inspector.on_process_connected(peer)
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
                 self.tell_supervisor(m.ListActors())
-        self._step(peer)
+        self._post_event(peer)
 
     @handles(*get_args(events.OfSender))
     def _on_actor_message(self, lane: Lane, request: int, message: events.OfSender) -> None:
         peer = _peer_hello(lane)
         self.steering.on_actor_report(message)
-        self._step(events.Said(actor=peer.actor, incarnation=peer.incarnation, message=message))
+        self._post_event(events.Said(actor=peer.actor, incarnation=peer.incarnation, message=message))
 
     @handles(m.StateChanged)
     def _on_state_changed(self, lane: Lane, request: int, message: m.StateChanged) -> None:
         peer = _peer_hello(lane)
         if peer.kind in PROCESSES:
-            self._inspector.record_state(peer.actor, message.state)
+            self._inspector.record_process_state(peer.actor, message.state)
         if message.state == "running":
             self.monitor.chronicle.on_actor_running(peer.actor, self.loop.time())
         if message.cause:
             level = logging.WARNING if message.state == "failed" else logging.DEBUG
             log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
-        self._step(events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message))
+        self._post_event(events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message))
 
     @handles(m.PartitionWanted, m.LogReport, m.Suspect)
     def _forward_to_machine(
         self, lane: Lane, request: int, message: m.PartitionWanted | m.LogReport | m.Suspect
     ) -> None:
-        self._step(message)
+        self._post_event(message)
 
     @handles(m.GroupChanged)
     def _on_group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
@@ -451,13 +451,13 @@ class NodeShell(Shell):
     @handles(m.GatherLogs)
     async def _on_gather_logs(self, lane: Lane, request: int, message: m.GatherLogs) -> m.Message:
         if message.gaps:
-            return await self.monitor.offsets.gather_gaps(message.topics)
+            return await self.monitor.offsets.gather_out_of_range_fetches(message.topics)
         return m.LogsDescribed(
             logs=list((await self.monitor.offsets.gather_log_ends(message.topics, background=True)).values())
         )
 
     @handles(m.DescribeSyncs)
-    async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
+    async def _describe_disk_sync_times(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
         workers = await self.monitor.offsets.gather_sync_times()
         return m.SyncsDescribed(usual_s=max((worker.usual_s for worker in workers.values()), default=0.0))
 
@@ -477,7 +477,8 @@ class NodeShell(Shell):
     @handles(m.DescribeLimits)
     async def _describe_limits(self, lane: Lane, request: int, message: m.DescribeLimits) -> m.Message:
         certificates, workers = await asyncio.gather(
-            self._certificates.warnings(), self.monitor.offsets.query_processes("worker", m.DescribeLogs(warnings=True))
+            self._certificates.expiry_warnings(),
+            self.monitor.offsets.query_processes("worker", m.DescribeLogs(warnings=True)),
         )
         of_workers = [text for answer in workers.values() for text in answer.warnings]
         of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
@@ -502,7 +503,7 @@ class NodeShell(Shell):
         self._draining[number] = (lane, request)
         log.info("draining")
         self._injector.end_all_faults()
-        self._step(events.DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
+        self._post_event(events.DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
 
     @handles(m.Ping)
     def _on_ping(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
@@ -513,11 +514,11 @@ class NodeShell(Shell):
         self.steering.dispatch(lane, request, message)
 
     @handles(m.AwaitSweep)
-    def _await_sweep(self, lane: Lane, request: int, message: m.AwaitSweep) -> None:
+    def _reply_when_sweep_done(self, lane: Lane, request: int, message: m.AwaitSweep) -> None:
         self._sweeper.swept.add_done_callback(lambda _: lane.reply(request, m.Done()))
 
     @handles(m.AwaitReady)
-    def _await_ready(self, lane: Lane, request: int, message: m.AwaitReady) -> None:
+    def _reply_when_ready(self, lane: Lane, request: int, message: m.AwaitReady) -> None:
         self._awaiting.append((lane, request, message.nodes))
         self._reply_to_ready_waiters()
 
@@ -547,8 +548,8 @@ class NodeShell(Shell):
             return
         del self._lanes[peer.actor]
         if peer.kind in PROCESSES:
-            self._inspector.record_state(peer.actor, "starting")
-        self._step(events.Parted(actor=peer.actor, incarnation=peer.incarnation))
+            self._inspector.record_process_state(peer.actor, "starting")
+        self._post_event(events.Parted(actor=peer.actor, incarnation=peer.incarnation))
 
     def _reply_to_ready_waiters(self) -> None:
         optional = [

@@ -53,7 +53,7 @@ class ControllerLane(Component):
         self._registration = registration
         # The heartbeats suffice to find a hung Controller soon. A Controller that waits for a quorum answers no
         # heartbeat either, but does answer the ping.
-        self._suspicion = Suspicion(self.loop, self._on_suspect)
+        self._suspicion = Suspicion(self.loop, self._on_suspected_hang)
         self._relays = 0
         self._lane = MetadataLane(
             self.loop,
@@ -61,7 +61,7 @@ class ControllerLane(Component):
             image=image,
             applied=applied,
             take=step,
-            on_open=lambda lane: self.register(),
+            on_open=lambda lane: self.register_node(),
             longest_s=LONGEST_S,
             suspicion=self._suspicion,
         )
@@ -71,7 +71,7 @@ class ControllerLane(Component):
         self._lane.close()
         self._suspicion.close()
 
-    def register(self) -> None:
+    def register_node(self) -> None:
         """Register (again); without a lane this happens as soon as there is one."""
         if self._lane.lane is not None:
             self.call(self._registration(), self._on_registered, REQUEST_S)
@@ -80,10 +80,10 @@ class ControllerLane(Component):
         if isinstance(reply, m.NodeRegistered):
             self._step(reply)
         elif _error_code(reply) == BrokerNotAvailableError.code:
-            self.call_later(LONGEST_S, self.register)
+            self.call_later(LONGEST_S, self.register_node)
         elif self._lane.lane is not None:
             log.warning("the controller did not register this node: %s", reply)
-            self.call_later(REGISTER_AGAIN_S, self.register)
+            self.call_later(REGISTER_AGAIN_S, self.register_node)
 
     def send_request(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
         """Send a request. The answer or the failure becomes an event, never before this returns."""
@@ -95,9 +95,9 @@ class ControllerLane(Component):
         if lane is None:
             self.loop.call_soon(on_reply, LaneClosed("there is no lane to the controller"))
         else:
-            self._suspicion.call(lane, message, on_reply=on_reply, timeout_s=timeout_s)
+            self._suspicion.call_with_hang_detection(lane, message, on_reply=on_reply, timeout_s=timeout_s)
 
-    def _on_suspect(self, message: m.Message) -> None:
+    def _on_suspected_hang(self, message: m.Message) -> None:
         if isinstance(message, m.Suspect):
             self._step(message)
 

@@ -39,7 +39,7 @@ class CutOffWatch(Component):
         super().__init__(system.loop)
         self._system, self._machine = system, machine
         self._tell, self._fault_cuts = tell, fault_cuts
-        self._configured = config.voters()
+        self._configured = config.voter_addresses()
         self._session_s = config.heartbeat_and_session_s()[1]
         self._answered_at = self.loop.time()
         self._cut_off = False
@@ -57,7 +57,7 @@ class CutOffWatch(Component):
             log.info("this node reaches other nodes again, and serves clients")
             self._tell([])
 
-    def _send_clients_away(self, unreachable: set[int]) -> None:
+    def _announce_cut_off(self, unreachable: set[int]) -> None:
         if not self._cut_off:
             self._cut_off = True
             log.warning(
@@ -89,7 +89,7 @@ class CutOffWatch(Component):
             # One probe can also time out because this process has waited for a CPU.
             unreachable, failed_before = failed & failed_before, failed
             if is_cut_off(addresses.keys(), voters, unreachable):
-                self._send_clients_away(unreachable)
+                self._announce_cut_off(unreachable)
             else:
                 self._resume_serving()
             await asyncio.sleep(max(0.0, next_round - self.loop.time()))

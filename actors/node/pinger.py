@@ -50,9 +50,9 @@ class Pinger(Component):
 
     def _schedule_activity_check(self, ping: SendPing, pid: int) -> None:
         self._cancel_activity_check(ping)
-        self._looks[ping] = self.call_later(LOOK_S, self._check_activity, ping, pid)
+        self._looks[ping] = self.call_later(LOOK_S, self._report_process_activity, ping, pid)
 
-    def _check_activity(self, ping: SendPing, pid: int) -> None:
+    def _report_process_activity(self, ping: SendPing, pid: int) -> None:
         states, ticks = self.process_activity(pid)
         self._schedule_activity_check(ping, pid)
         self._step(Looked(actor=ping.actor, incarnation=ping.incarnation, states=states, ticks=ticks))

@@ -19,7 +19,7 @@ IDLE_S = 30.0
 def make_voter_lane_pool(system: System, addresses: Callable[[], Mapping[int, tuple[str, int]]]) -> LanePool[int]:
     """``addresses`` maps the voters to their cluster ports, as they are known now. One request may wait for a dial."""
 
-    async def dial(voter: int) -> Lane:
+    async def dial_voter(voter: int) -> Lane:
         address = addresses().get(voter)
         if address is None:
             raise LaneClosed(f"there is no lane to the controller of node {voter}")
@@ -29,4 +29,4 @@ def make_voter_lane_pool(system: System, addresses: Callable[[], Mapping[int, tu
             log.debug("no lane to the controller of node %d: %s", voter, error)
             raise
 
-    return LanePool(system.loop, dial, waiting_max=1, idle_s=IDLE_S)
+    return LanePool(system.loop, dial_voter, waiting_max=1, idle_s=IDLE_S)

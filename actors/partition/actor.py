@@ -32,7 +32,7 @@ from logeion.wire.errors import ConfigError
 
 from ..component import handles
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
-from ..messages import AlterPartition, AnyMessage, DescribeLog, DiskFull, PartitionAltered, leader_socket
+from ..messages import AlterPartition, AnyMessage, DescribeLog, DiskFull, PartitionAltered, leader_socket_name
 from ..messages.exit_codes import EXIT_MOVED
 from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.specs import LeaderSpec
@@ -41,7 +41,7 @@ from ..storage.openings import Openings
 from ..storage.shell import LogShell, Shared
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
-from .moving import leave_journal, wait_until_idle
+from .moving import sync_segment_before_move, wait_until_idle
 
 # How long the controller has for an AlterPartition before it is asked again.
 ALTER_S = 3.0
@@ -66,28 +66,28 @@ class PartitionShell(LogShell[LeaderService]):
 
     async def start(self) -> None:
         """Lead the log, or only listen until a request needs the log."""
-        if self.openings is None or not self._can_open_later():
+        if self.openings is None or not self._can_defer_log_open():
             # ``Hello`` is sent first, so Node answers it while the log is opened.
             await asyncio.sleep(0)
             await self._start_leading()
             return
-        self._early = EarlyMessages(self.system, self._socket_path, self._request_open)
+        self._early = EarlyMessages(self.system, self._socket_path, self._request_log_open)
         # Node's requests may have come before.
         if self._describe_requests:
-            self._request_open()
+            self._request_log_open()
         self.openings.open_when_idle(self)
 
-    def _can_open_later(self) -> bool:
+    def _can_defer_log_open(self) -> bool:
         """Whether the log may stay closed for now: no move, no follower, no coordinator, no recovery to report."""
         slice = self.spec.slice
         alone = len(slice.replicas) == 1 and not slice.recovering
         return alone and not self.spec.moved and self.spec.topic not in INTERNAL_TOPICS
 
-    def _request_open(self) -> None:
+    def _request_log_open(self) -> None:
         if self.openings is not None and self._opening is None:
             self.openings.open_soon(self)
 
-    def open_now(self) -> None:
+    def open_log_now(self) -> None:
         """Open the log, unless that has begun."""
         if self._early is not None and self._opening is None:
             self._opening = self.spawn(self._open_log(self._early))
@@ -96,7 +96,7 @@ class PartitionShell(LogShell[LeaderService]):
         try:
             await self._start_leading(early)
         except ConfigError as error:
-            self.fail(error, starting=True)
+            self.log_error_and_exit(error, starting=True)
         self._early = self._opening = self.openings = None
 
     async def stop(self) -> None:
@@ -109,14 +109,14 @@ class PartitionShell(LogShell[LeaderService]):
 
     def move_to_other_worker(self) -> None:
         """End once all batches are answered. The log is not closed: with flush=os its last sync may take seconds."""
-        self.open_now()
+        self.open_log_now()
         self.spawn(self._drain_and_exit())
 
     async def _drain_and_exit(self) -> None:
         if self._opening is not None:
             await self._opening
         if self.serving is not None:
-            await leave_journal(self.serving)
+            await sync_segment_before_move(self.serving)
             if not await wait_until_idle(self.serving):
                 self._apply_slice_to_log()  # allows the journal again
                 return
@@ -133,7 +133,7 @@ class PartitionShell(LogShell[LeaderService]):
     def _socket_path(self) -> Path:
         if self._early is not None:
             return self._early.listener.path
-        return socket_path(self.spec.run_dir, leader_socket(self.spec.topic_id, self.spec.partition))
+        return socket_path(self.spec.run_dir, leader_socket_name(self.spec.topic_id, self.spec.partition))
 
     async def _start_leading(self, early: EarlyMessages | None = None) -> None:
         """Recover the log, begin the leader epoch, and serve requests."""
@@ -167,7 +167,7 @@ class PartitionShell(LogShell[LeaderService]):
             lane.reply(request, self.serving.describe_log())
         else:
             self._describe_requests.append((lane, request))
-            self._request_open()
+            self._request_log_open()
 
     def _report_disk_full(self) -> None:
         """Ask for another leader. This one serves reads meanwhile: the other disks may be full too."""

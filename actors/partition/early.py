@@ -18,9 +18,9 @@ class EarlyMessages:
         self._needed = needed
         self._kept: list[tuple[Lane, int, Any, Frame]] = []
         self._serve: OnLane | None = None
-        self.listener: LaneListener = system.listen(path, self._on_lane)
+        self.listener: LaneListener = system.listen(path, self._on_lane_opened)
 
-    def _on_lane(self, lane: Lane) -> None:
+    def _on_lane_opened(self, lane: Lane) -> None:
         if self._serve is not None:
             self._serve(lane)
         else:
@@ -32,7 +32,7 @@ class EarlyMessages:
         if len(self._kept) == 1:
             self._needed()
 
-    def hand_over(self, on_lane: OnLane, on_message: OnMessage) -> None:
+    def hand_over_lanes_and_messages(self, on_lane: OnLane, on_message: OnMessage) -> None:
         """Give all lanes and kept messages to the leader, whose log is open now.
 
         Messages of a closed lane are dropped: their sender believes that this leader has ended.

@@ -23,7 +23,7 @@ from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
 from ..messages import LogFetched
-from ..runtime.loop.actor_scope import ignore
+from ..runtime.loop.actor_scope import do_nothing
 from ..runtime.system import System
 from ..storage.cold import ColdReads
 
@@ -54,7 +54,7 @@ class Feeder:
         # Where the next fetch of a lane will begin, if the follower takes all of the last answer.
         self._places: dict[Lane, _Place] = {}
 
-    def send(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
+    def send_batches_to_follower(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
         """Tell ``message`` with batches from ``offset`` on. Raises ``StorageError``."""
         old = lane not in self._places or offset < self._log.high_watermark
         segment, position = self._locate_offset(lane, offset)
@@ -97,21 +97,21 @@ class Feeder:
             verify_and_send()
 
     def _verify_range(self, segment: Segment, walk: Walk, offset: int) -> None:
-        log, path = self._log, self._log.store.path(segment.name + LOG)
+        log, path = self._log, self._log.store.file_path(segment.name + LOG)
         try:
-            what = find_damage_in_range(log.store, walk, offset, log.epochs, compact=log.config.compact)
+            what = find_damage_in_range(log.store, walk, offset, log.leader_epoch_cache, compact=log.config.compact)
         except OSError as error:
             raise wrap_os_error(error, "read", path) from error
         if what:
             raise DamageError(f"{path} is damaged {what}", path)
 
-    def forget(self, lane: Lane) -> None:
+    def forget_lane(self, lane: Lane) -> None:
         """This lane is closed."""
         self._places.pop(lane, None)
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
-        self._on_error = ignore
+        self._on_error = do_nothing
 
     def close(self) -> None:
         """Read nothing more."""
@@ -130,7 +130,7 @@ class Feeder:
                     later: Segment = segments.peekitem(following)[1]
                     if later.size and later.base == offset:
                         return later, 0
-        base, position = self._log.position_of(offset)
+        base, position = self._log.segment_and_position_of(offset)
         return segments[base], position
 
     def _bytes_to_send(self, segment: Segment, position: int, max_bytes: int) -> int:
@@ -155,9 +155,9 @@ class Feeder:
 
     def _open_range(self, segment: Segment, position: int, size: int) -> tuple[FileRange, Callable[[], None]]:
         files = self._log.store.files
-        path = self._log.store.path(segment.name + LOG)
+        path = self._log.store.file_path(segment.name + LOG)
         try:
-            fd = files.duplicate(segment.fd) if segment.fd >= 0 else files.open(path, 0)
+            fd = files.duplicate_descriptor(segment.fd) if segment.fd >= 0 else files.open(path, 0)
         except OSError as error:
             raise wrap_os_error(error, "open", path) from error
         return FileRange(fd, position, size), lambda: files.close(fd)

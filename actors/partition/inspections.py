@@ -11,13 +11,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from logeion.log.batches.admission import inspect, needs_inspection
+from logeion.log.batches.admission import inspect, needs_record_inspection
 from logeion.log.log import Log
 from logeion.log.steps import Steps
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import KafkaError, NotEnoughReplicasError, StorageError
 
-from ..runtime.loop.actor_scope import ignore
+from ..runtime.loop.actor_scope import do_nothing
 from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .effects import Mail
@@ -63,7 +63,7 @@ class Inspections:
         # The writer refuses a batch that has failed its check.
         needed = isinstance(header, BatchHeader) and (
             log.config.subject_strategies
-            or needs_inspection(header, log.config, self._system.now_ms())
+            or needs_record_inspection(header, log.config, self._system.now_ms())
             or (not log.is_suspended and log.would_roll_by_age(header))
         )
         if not needed and (self._line is None or not self._line.job_count):
@@ -75,7 +75,7 @@ class Inspections:
             self._refuse(mail, NotEnoughReplicasError("too many batches wait for the check of their records"))
         else:
             self._bytes += len(batch.frame.view)
-            line.add(self._validate_batch(mail, batch))
+            line.add_job(self._validate_batch(mail, batch))
 
     def call_after_pending(self, call: Callable[[], None]) -> None:
         """Make this call once all earlier batches are accepted."""
@@ -88,7 +88,7 @@ class Inspections:
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
-        self._accept = self._refuse = self._write = ignore
+        self._accept = self._refuse = self._write = do_nothing
 
     def close(self) -> None:
         """Give up the waiting batches. Their buffers do not return to the pool, because a thread may read one."""
@@ -102,7 +102,7 @@ class Inspections:
             self._line = Line(self._system.pacer, self._system.loop)
         return self._line
 
-    def _ensure_validation(self) -> Validation:
+    def _get_or_create_schema_validator(self) -> Validation:
         if self._validation is None:
             from .validation import Validation
 
@@ -113,12 +113,12 @@ class Inspections:
         """One request may wake thousands of logs. They take turns, so the batches of open logs pass them."""
         line = self._ensure_job_queue()
         if not line.job_count:
-            line.add_call(self._open_files)
+            line.add_call(self._reopen_log_files)
 
-    def _open_files(self) -> None:
+    def _reopen_log_files(self) -> None:
         # The write meets the error again, and answers it.
         with contextlib.suppress(StorageError):
-            self._log.lock.ensure_usable()
+            self._log.lock.ensure_log_open()
 
     def _validate_batch(self, mail: Mail, batch: Batch) -> Steps[None]:
         view = batch.frame.view
@@ -128,7 +128,9 @@ class Inspections:
                 if self._log.config.subject_strategies and not mail.writer:
                     if self._system.loop.time() > mail.deadline + LATE_S:
                         raise NotEnoughReplicasError("the batch has waited too long for the check of its records")
-                    yield from self._ensure_validation().check(view, batch.header, self._log.config)
+                    yield from self._get_or_create_schema_validator().validate_batch_schemas(
+                        view, batch.header, self._log.config
+                    )
                 batch.inspected = yield from inspect(view, batch.header, self._log.config, self._system.now_ms())
         except KafkaError as error:
             # The traceback and the cause would keep the decompressed records in memory.

@@ -21,7 +21,7 @@ from logeion.wire.batch import looks_transactional
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
 from ..lanes.stream import Frame
-from ..lanes.turn_ends import at_turn_end
+from ..lanes.turn_ends import make_end_of_turn_scheduler
 from ..messages import (
     Advanced,
     AlterPartition,
@@ -90,7 +90,7 @@ OnAltered = Callable[[PartitionAltered | int], None]
 """What the controller said to a proposal, or the code of its refusal (0: no answer)."""
 
 
-def _drop_proposal(message: AlterPartition, on_altered: OnAltered) -> None:
+def _ignore_isr_proposal(message: AlterPartition, on_altered: OnAltered) -> None:
     """Drop the proposal: a leader without a Node cannot reach the controller."""
 
 
@@ -114,7 +114,7 @@ class LeaderService:
         fatal: Callable[[errors.StorageError], object],
         slice: Slice | None = None,
         lag_time_max_s: float = 1.5,
-        propose: Callable[[AlterPartition, OnAltered], object] = _drop_proposal,
+        propose: Callable[[AlterPartition, OnAltered], object] = _ignore_isr_proposal,
         syncs: SharedSyncs,
         early: EarlyMessages | None = None,
         on_full: Callable[[], object] = lambda: None,
@@ -137,7 +137,7 @@ class LeaderService:
         # None until the first batch is posted.
         self._plan_drain: Callable[[], object] | None = None
         self._inspections = Inspections(
-            log, system, self._accept_batch, self._refuse_early, self._flush_appends, path.parent, topic
+            log, system, self._accept_batch, self._refuse_batch_before_queueing, self._flush_appends, path.parent, topic
         )
         self._system = system
         self._key = hello.topic_id or "", hello.partition or 0
@@ -152,12 +152,12 @@ class LeaderService:
         self.machine: Machine = Machine(
             node=hello.node,
             epoch=hello.epoch,
-            epochs=log.epochs,
+            epochs=log.leader_epoch_cache,
             end=log.end_offset,
-            synced_end=log.synced_end,
+            synced_end=log.synced_end_offset,
             high_watermark=log.high_watermark,
             log_start=log.start_offset,
-            local_start=_local_start(log),
+            local_start=_local_start_offset(log),
             durable=log.config.flush == "ack",
             slice=slice,
             min_insync=log.config.min_insync_replicas,
@@ -177,19 +177,19 @@ class LeaderService:
         self.commits: Commits = Commits(log, loop, self._publish_deferred_state)
         self.publisher.publish_first_state(self._log_state())
         self._run_effects(self.machine.start(loop.time()))
-        self._listener = early.listener if early is not None else system.listen(path, self._on_lane)
+        self._listener = early.listener if early is not None else system.listen(path, self._on_lane_opened)
         self.upkeep: Upkeep = Upkeep(
             log, system, name=self.name, syncer=self.syncer, moved=self._on_trimmed, fatal=fatal
         )
         self._run_dir = path.parent
-        self._link_tiers()
+        self._attach_remote_tier()
         if self.machine.needs_sync:
-            loop.call_later(INHERITED_S, self._sync_inherited)
+            loop.call_later(INHERITED_S, self._sync_inherited_records)
         self._abort_mirrored_transactions()
 
-    def _sync_inherited(self) -> None:
+    def _sync_inherited_records(self) -> None:
         if not self._closed:
-            self._run_effects(self.machine.sync_inherited())
+            self._run_effects(self.machine.sync_inherited_records())
 
     @property
     def is_log_fenced(self) -> bool:
@@ -198,17 +198,17 @@ class LeaderService:
 
     def close_files_if_idle(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        if self._mail or self.commits.busy or not self.upkeep.close_files_if_idle():
+        if self._mail or self.commits.is_deferring_writes or not self.upkeep.close_files_if_idle():
             return False
         self.publisher.close()
         return True
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
-        self.halt()
+        self.stop_log_work()
         self.log.close(clean=clean)
 
-    def halt(self) -> None:
+    def stop_log_work(self) -> None:
         """Stop all work on the log, but leave it open."""
         if self._closed:
             return
@@ -242,16 +242,16 @@ class LeaderService:
 
     def adopt_early_messages(self, early: EarlyMessages) -> None:
         """Serve the lanes that were opened before the log, and their messages."""
-        early.hand_over(self._on_lane, self._on_message)
+        early.hand_over_lanes_and_messages(self._on_lane_opened, self._on_message)
 
-    def _on_lane(self, lane: Lane) -> None:
+    def _on_lane_opened(self, lane: Lane) -> None:
         lane.on_message = self._on_message
         lane.on_closed = self._on_lane_closed
         self.publisher.on_lane_opened(lane)
         self._publish_deferred_state()
 
     def _on_lane_closed(self, lane: Lane, _reason: str) -> None:
-        self.feeder.forget(lane)
+        self.feeder.forget_lane(lane)
         self.publisher.on_lane_closed(lane)
         self._publish_deferred_state()
         self._run_effects(self.machine.on_lane_closed(lane, self._time()))
@@ -287,28 +287,28 @@ class LeaderService:
         elif type(message) is Watch:
             # Earlier batches of this lane are written before the watch is answered, unless they wait for a check.
             self._flush_appends()
-            if message.standing and self.machine.check_epoch(message.epoch) is None:
+            if message.standing and self.machine.leader_epoch_error(message.epoch) is None:
                 self.publisher.add_watcher(lane)
             self._run_effects(self.machine.watch_high_watermark(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self._time() + message.timeout_ms / 1000, message)
             self._inspections.call_after_pending(
-                partial(self._ensure_verification().submit_marker, mail, message.producer_id)
+                partial(self._get_or_create_txn_verifier().submit_marker, mail, message.producer_id)
             )
         elif type(message) is OpenWriter:
-            self._inspections.call_after_pending(partial(self._open_writer, lane, ticket, message))
+            self._inspections.call_after_pending(partial(self._open_writer_session, lane, ticket, message))
         else:
             self._flush_appends()
             try:
                 if type(message) is AppendCopy:
                     self._append_mirrored(ticket, message, frame.view)
                 elif type(message) is ListProducers:
-                    self._check_epoch(message.epoch)
+                    self._check_leader_epoch(message.epoch)
                     lane.reply(request, ProducersListed(producers=self.writer.transactions.list_producers()))
                 elif type(message) is DescribeLog:
                     lane.reply(request, self.describe_log())
                 else:
-                    self._ensure_queries().dispatch(lane, request, message)
+                    self._get_or_create_offset_queries().dispatch(lane, request, message)
             except (errors.KafkaError, errors.StorageError) as error:
                 self._fail_request(ticket, error)
 
@@ -319,8 +319,12 @@ class LeaderService:
 
     def _accept_batch(self, mail: Mail, batch: Batch) -> None:
         frame = batch.frame
-        if looks_transactional(frame.data) and not self._is_mirrored and self.machine.check_epoch(mail.epoch) is None:
-            self._ensure_verification().submit_batch(mail)
+        if (
+            looks_transactional(frame.data)
+            and not self._is_mirrored
+            and self.machine.leader_epoch_error(mail.epoch) is None
+        ):
+            self._get_or_create_txn_verifier().submit_batch(mail)
         elif frame.alone:
             self._mail.append(mail)
             self._flush_appends()
@@ -328,7 +332,7 @@ class LeaderService:
             self._queue_append(mail)
 
     def _append_mirrored(self, ticket: Ticket, message: AppendCopy, records: memoryview) -> None:
-        self._check_epoch(message.epoch)
+        self._check_leader_epoch(message.epoch)
         check_mirror_may_write(self.log, self._topic, message.mirror)
         deadline = self._time() + message.timeout_ms / 1000
         self._mail.append(Mail(ticket, message.epoch, ACKS_ALL, deadline, Copy(message, records)))
@@ -341,7 +345,7 @@ class LeaderService:
         mail = [Mail(None, marker.epoch, ACKS_ALL, 0.0, marker) for marker in pending_abort_markers(self.log)]
         if not mail:
             return
-        broken = self.writer.write(mail, self._now_ms())[1]
+        broken = self.writer.append_batches(mail, self._now_ms())[1]
         self._run_effects(self.machine.on_written([], [], self.log.end_offset, self._time()))
         if broken is not None:
             self.loop.call_soon(self._fatal, broken)
@@ -350,14 +354,14 @@ class LeaderService:
         else:
             log.warning("%s has aborted %d transactions that its mirror left open", self.name, len(mail))
 
-    def _open_writer(self, lane: Lane, ticket: Ticket, message: OpenWriter) -> None:
+    def _open_writer_session(self, lane: Lane, ticket: Ticket, message: OpenWriter) -> None:
         self._flush_appends()
         if not lane.closed:
             self._run_effects(
-                self.machine.open_writer(lane, ticket, message.epoch, message.writer, message.incarnation)
+                self.machine.open_writer_session(lane, ticket, message.epoch, message.writer, message.incarnation)
             )
 
-    def _ensure_verification(self) -> Verification:
+    def _get_or_create_txn_verifier(self) -> Verification:
         if self._verification is None:
             mailbox = Mailbox(self._queue_append, self._flush_appends, self._refuse_batch)
             self._verification = Verification(self.log, self.writer.transactions, mailbox)
@@ -366,7 +370,7 @@ class LeaderService:
     def _refuse_batch(self, mail: Mail, error: errors.KafkaError) -> None:
         self._run_effects([Refuse(mail, make_refusal(error, self.machine.epoch))])
 
-    def _refuse_early(self, mail: Mail, error: errors.KafkaError) -> None:
+    def _refuse_batch_before_queueing(self, mail: Mail, error: errors.KafkaError) -> None:
         self.writer.remember_early_refusal(mail)
         self._refuse_batch(mail, error)
 
@@ -374,7 +378,7 @@ class LeaderService:
         """All that is posted in one turn of the loop is written together."""
         if not self._mail:
             if self._plan_drain is None:
-                self._plan_drain = at_turn_end(self.loop, self._flush_appends)
+                self._plan_drain = make_end_of_turn_scheduler(self.loop, self._flush_appends)
             self._plan_drain()
         self._mail.append(mail)
 
@@ -392,16 +396,16 @@ class LeaderService:
         room = self._room.measure_free_space()
         if room.is_exhausted if self._topic in INTERNAL_TOPICS else room.is_low_on_space:
             return room.format_disk_full_error()
-        return "a sync of the log hangs" if self.syncer.overdue else ""
+        return "a sync of the log hangs" if self.syncer.is_sync_overdue else ""
 
     @property
-    def records_end(self) -> RecordsEnd:
+    def last_record_finder(self) -> RecordsEnd:
         """The search for the last record, from which lags are counted."""
         if self._records_end is None:
             self._records_end = RecordsEnd(self.log)
         return self._records_end
 
-    def _ensure_queries(self) -> Queries:
+    def _get_or_create_offset_queries(self) -> Queries:
         if self._queries is None:
             self._queries = Queries(
                 self._system,
@@ -410,7 +414,7 @@ class LeaderService:
                 self.upkeep,
                 self._run_dir,
                 self._key,
-                self.records_end,
+                self.last_record_finder,
                 obstacle=self.disk_problem,
                 trimmed=self._on_trimmed,
                 fail=self._fail_request,
@@ -419,23 +423,25 @@ class LeaderService:
 
     def describe_log(self) -> LogDescribed:
         """The log's size, offsets and other metrics."""
-        idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.with_open_transaction()]
+        idle_ms = [
+            self._now_ms() - producer.last_append_ms for producer in self.log.producer_states.with_open_transaction()
+        ]
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
             log_start=self.log.start_offset,
             high_watermark=self.log.high_watermark,
             end=self.log.end_offset,
-            synced_end=self.log.synced_end,
-            producers=len(self.log.producers),
+            synced_end=self.log.synced_end_offset,
+            producers=len(self.log.producer_states),
             isr=sorted(self.machine.isr),
             last_stable=self.log.last_stable_offset,
             transaction_idle_ms=max([0, *idle_ms]),
-            local_start=self.log.local_start if self.log.tier_id else -1,
+            local_start=self.log.local_start_offset if self.log.tier_id else -1,
         )
 
-    def _check_epoch(self, epoch: int) -> None:
-        error = self.machine.check_epoch(epoch)
+    def _check_leader_epoch(self, epoch: int) -> None:
+        error = self.machine.leader_epoch_error(epoch)
         if error is not None:
             raise error
 
@@ -444,16 +450,16 @@ class LeaderService:
     def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
         self._run_effects(self.machine.on_slice_changed(slice, self._time()))
-        self._link_tiers()
+        self._attach_remote_tier()
 
-    def _link_tiers(self) -> None:
+    def _attach_remote_tier(self) -> None:
         if not self._closed and not self.machine.progress.resigned:
-            self.upkeep.link_tiers(self.machine.progress.slice, self._run_dir, leads=True)
+            self.upkeep.connect_to_tiering(self.machine.progress.slice, self._run_dir, leads=True)
 
-    def _send_log(self, effect: SendLog) -> None:
+    def _send_batches_to_follower(self, effect: SendLog) -> None:
         lane = _as_lane(effect.lane)
         try:
-            self.feeder.send(lane, effect.offset, effect.max_bytes, effect.message)
+            self.feeder.send_batches_to_follower(lane, effect.offset, effect.max_bytes, effect.message)
         except errors.StorageError as error:
             self._on_send_log_failed(lane, error)
 
@@ -484,7 +490,7 @@ class LeaderService:
         if self._closed:
             return
         self._dispatch_effects(effects)
-        self._alarm.set(self.machine.deadline)
+        self._alarm.set_if_earlier(self.machine.deadline)
 
     def _dispatch_effects(self, effects: list[Effect]) -> None:
         """Carry out these effects and their consequences.
@@ -498,17 +504,17 @@ class LeaderService:
             elif type(effect) is Write:
                 self._write_batches(effect.batches)
             elif type(effect) is Commit:
-                self.commits.advance(effect.high_watermark)
+                self.commits.advance_high_watermark(effect.high_watermark)
                 if self.publisher.can_skip_publish:
                     # The log remembers the ends of batches until it is asked for this.
                     self.log.watermark.file_position()
                 else:
-                    self.publisher.publish(self._log_state(), busy=self.commits.busy)
+                    self.publisher.publish_log_state(self._log_state(), busy=self.commits.is_deferring_writes)
             elif type(effect) is Sync:
                 batches, size = self.writer.pop_unsynced_counts()
                 self.syncer.sync(batches, size)
             elif type(effect) is SendLog:
-                self._send_log(effect)
+                self._send_batches_to_follower(effect)
             else:
                 self._run_rare_effect(effect)
 
@@ -517,7 +523,7 @@ class LeaderService:
             case Notify():
                 _reply(effect.ticket, self._log_state())
             case Refuse():
-                self.writer.refuse(effect)
+                self.writer.release_refused_batch(effect)
                 _reply(effect.mail.ticket, effect.message)
             case Tell():
                 _as_lane(effect.lane).tell(effect.message)
@@ -531,7 +537,7 @@ class LeaderService:
                 )
             case Resigned():
                 log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
-                self.upkeep.unlink_tiers()
+                self.upkeep.disconnect_from_tiering()
             case _:
                 assert_never(effect)
 
@@ -539,7 +545,7 @@ class LeaderService:
         if self._is_mirrored:
             settled, broken = write_to_mirrored_log(self.log, self.writer, self._topic, mail, self._now_ms())
         else:
-            settled, broken = self.writer.write(mail, self._now_ms())
+            settled, broken = self.writer.append_batches(mail, self._now_ms())
         self._dispatch_effects(self.machine.on_written(mail, settled, self.log.end_offset, self._time()))
         if broken is not None:
             self._fatal(broken)
@@ -565,9 +571,9 @@ class LeaderService:
         """The log's present state, for gateways."""
         segment, position = self.log.watermark.file_position()
         state = self.machine.log_state(segment, position)
-        stable, last_abort = self.log.last_stable_offset, self.log.aborts.last_offset
+        stable, last_abort = self.log.last_stable_offset, self.log.aborted_transactions.last_offset
         if stable < self.machine.offsets.high_watermark:
-            segment, position = self.log.watermark.stable_position()
+            segment, position = self.log.watermark.last_stable_file_position()
             state = replace(state, unstable_from=stable, stable_segment=segment, stable_position=position)
         return state if last_abort < 0 else replace(state, last_abort=last_abort)
 
@@ -579,7 +585,7 @@ class LeaderService:
 
     # Upkeep ---------------------------------------------------------------------------------------------------------
 
-    def configure(self, configs: Mapping[str, str]) -> None:
+    def apply_topic_config(self, configs: Mapping[str, str]) -> None:
         """Use this effective configuration of the topic from now on."""
         try:
             config = LogConfig.from_topic(configs)
@@ -587,17 +593,17 @@ class LeaderService:
             raise errors.UnknownServerError(str(error)) from error
         if config.mirror != self.log.config.mirror:
             self._flush_appends()
-        self.log.configure(config)
+        self.log.update_config(config)
         self._is_mirrored = bool(config.mirror)
         now = self._time()
-        self._run_effects(self.machine.set_durable(config.flush == "ack", now))
+        self._run_effects(self.machine.set_flush_before_ack(config.flush == "ack", now))
         self._run_effects(self.machine.set_min_insync(config.min_insync_replicas, now))
         self.upkeep.on_config_changed()
         self._abort_mirrored_transactions()
 
     def _on_trimmed(self, start: int) -> None:
         """The log or its local tier may begin later now: gateways that read its files must know."""
-        offsets, local_start = self.machine.offsets, _local_start(self.log)
+        offsets, local_start = self.machine.offsets, _local_start_offset(self.log)
         if (remote := self.upkeep.remote_tier) is not None and remote.remote_end != offsets.remote_end:
             offsets.remote_end = remote.remote_end
             self.machine.on_trimmed(offsets.log_start, self._time(), offsets.local_start)
@@ -606,12 +612,12 @@ class LeaderService:
             return
         self.machine.on_trimmed(start, self._time(), local_start)
         self._run_effects([])
-        self.publisher.publish(self._log_state(), to_all=True)
+        self.publisher.publish_log_state(self._log_state(), to_all=True)
 
 
-def _local_start(of: Log) -> int:
+def _local_start_offset(of: Log) -> int:
     """The local start as ``Advanced`` has it."""
-    return of.local_start if of.local_start > of.start_offset else -1
+    return of.local_start_offset if of.local_start_offset > of.start_offset else -1
 
 
 def _reply(ticket: Ticket, message: Message) -> None:

@@ -23,7 +23,7 @@ The rules, which docs/internals/replication.md explains under "The leader":
 * the watermark is the lowest *durable* end in the maximal ISR, never falls, and stands still while the committed ISR is
   smaller than ``min.insync.replicas`` (strict min ISR, KIP-966);
 * the watermark also waits for followers that are about to join the ISR, and for
-  ``FollowerTracker.may_commit_inherited``;
+  ``FollowerTracker.may_commit_earlier_epochs``;
 * acks=all is answered when the watermark has passed the batch, and so is a duplicate of a batch that is not yet
   committed; acks=1 when the leader's durable end has passed it; acks=0 after the write, to the Gateway only;
 * each lane has at most one waiting ``Watch``, which gets the newest state when the watermark passes its offset;
@@ -148,7 +148,7 @@ class Machine:
     def start(self, now: float) -> list[Effect]:
         """The first effects: what an earlier epoch left unsynced is synced, so that the watermark can reach it.
 
-        If the watermark is at the end already, that sync waits for the first append, or for ``sync_inherited``.
+        If the watermark is at the end already, that sync waits for the first append, or for ``sync_inherited_records``.
         """
         effects: list[Effect] = []
         if self.needs_sync and self.offsets.high_watermark < self.offsets.end:
@@ -158,7 +158,7 @@ class Machine:
         self.progress.schedule_tick(now)
         return effects
 
-    def sync_inherited(self) -> list[Effect]:
+    def sync_inherited_records(self) -> list[Effect]:
         """Ask for the sync that ``start`` has put off, unless an append has done so."""
         effects: list[Effect] = []
         if self.needs_sync:
@@ -175,7 +175,7 @@ class Machine:
         effects: list[Effect] = []
         accepted: list[Mail] = []
         for item in mail:
-            error = self._append_error(item)
+            error = self._append_rejection_error(item)
             if error is None:
                 accepted.append(item)
             else:
@@ -184,16 +184,16 @@ class Machine:
             effects.append(Write(accepted))
         return effects
 
-    def _append_error(self, item: Mail) -> errors.KafkaError | None:
+    def _append_rejection_error(self, item: Mail) -> errors.KafkaError | None:
         if item.epoch != self.epoch or self.progress.resigned:
-            return self.check_epoch(item.epoch)
+            return self.leader_epoch_error(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
             return _fenced_writer_error(item.writer, item.incarnation)
         if item.attempt and self._refused_attempts.get(item.writer) == item.attempt:
             return errors.NotEnoughReplicasError("an earlier batch was refused for lack of replicas or disk space")
         if item.acks == ACKS_ALL:
             if len(self.progress.isr.committed) < self.progress.min_isr:
-                self._refuse_attempt(item)
+                self._record_refused_attempt(item)
                 return errors.NotEnoughReplicasError(
                     f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed"
                 )
@@ -201,7 +201,7 @@ class Machine:
             return errors.InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
         return None
 
-    def _refuse_attempt(self, item: Mail) -> None:
+    def _record_refused_attempt(self, item: Mail) -> None:
         """A writer's batches build on each other, so none may be written without this one."""
         if item.attempt:
             self._refused_attempts[item.writer] = item.attempt
@@ -215,7 +215,7 @@ class Machine:
             result = results[at]
             if not isinstance(result, Written):
                 if isinstance(result, errors.KafkaStorageError):
-                    self._refuse_attempt(item)
+                    self._record_refused_attempt(item)
                 effects.append(Answer(item.ticket, make_refusal(result, self.epoch)))
                 continue
             answer = Appended(
@@ -228,7 +228,7 @@ class Machine:
                 effects.append(Answer(item.ticket, answer))
             else:
                 waiter = _Waiter(result.last_offset + 1, item.ticket, item.deadline, answer)
-                _enqueue(self._committing if item.acks == ACKS_ALL else self._persisting, waiter)
+                _insert_waiter_by_offset(self._committing if item.acks == ACKS_ALL else self._persisting, waiter)
         if end > self.offsets.end:
             before, self.offsets.end = self.offsets.end, end
             if self.progress.followers:
@@ -242,12 +242,14 @@ class Machine:
                 self.progress.schedule_tick_by(max(item.deadline, now + CHECK_S))
         return effects
 
-    def open_writer(self, lane: Hashable, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:
+    def open_writer_session(
+        self, lane: Hashable, ticket: Ticket, epoch: int, writer: str, incarnation: int
+    ) -> list[Effect]:
         """Open a writer's session. All records of the writer's older incarnations lie below the end in the answer.
 
         The shell has taken all earlier mail, so no older batch can still be appended after that end.
         """
-        error = self.check_epoch(epoch)
+        error = self.leader_epoch_error(epoch)
         if error is None and incarnation < self._writers.get(writer, self._forgotten_incarnation):
             error = _fenced_writer_error(writer, incarnation)
         if error is not None:
@@ -273,7 +275,7 @@ class Machine:
         """Whether an append waits for its answer."""
         return bool(self._committing or self._persisting)
 
-    def set_durable(self, durable: bool, now: float) -> list[Effect]:
+    def set_flush_before_ack(self, durable: bool, now: float) -> list[Effect]:
         """The topic's ``logeion.flush`` has changed."""
         self.durable = durable
         effects: list[Effect] = []
@@ -374,7 +376,7 @@ class Machine:
 
         An ``offset`` of -1 asks for the state as it is, and replaces nothing.
         """
-        error = self.check_epoch(epoch)
+        error = self.leader_epoch_error(epoch)
         if error is not None:
             return [Answer(ticket, make_refusal(error, self.epoch))]
         if offset < self.offsets.high_watermark:
@@ -387,7 +389,7 @@ class Machine:
         """This lane, a gateway's, a follower's or a writer's, is closed."""
         self._watches.pop(lane, None)
         if self._lane_writers:
-            self._close_writers(lane)
+            self._close_writer_sessions(lane)
         if self.progress.followers:
             self.progress.on_lane_closed(lane, now)
         return []
@@ -405,7 +407,7 @@ class Machine:
             local_start=self.offsets.local_start,
         )
 
-    def check_epoch(self, epoch: int) -> errors.KafkaError | None:
+    def leader_epoch_error(self, epoch: int) -> errors.KafkaError | None:
         """The error for a request in this epoch; None if this leader has that epoch and still leads."""
         if self.progress.resigned:
             return errors.NotLeaderOrFollowerError(f"this leader of epoch {self.epoch} has resigned")
@@ -426,7 +428,7 @@ class Machine:
             )
         return watermark
 
-    def trim_target(self, offset: int) -> int:
+    def resolve_delete_records_offset(self, offset: int) -> int:
         """Where DeleteRecords may move the log's start: -1 is the watermark (KIP-107).
 
         Raises OffsetOutOfRangeError beyond the watermark, but what ``latest_offset`` raises if the leader before this
@@ -449,7 +451,7 @@ class Machine:
 
     # Inside ---------------------------------------------------------------------------------------------------------
 
-    def _close_writers(self, lane: Hashable) -> None:
+    def _close_writer_sessions(self, lane: Hashable) -> None:
         """Forget all but the last few closed writers. Forgetting one at once would fence others that are starting."""
         for writer in self._lane_writers.pop(lane, {}):
             if self._writer_lanes.get(writer) == lane:
@@ -475,9 +477,9 @@ class Machine:
             return
         lowest = self._durable_end()
         if lowest > offsets.high_watermark and progress.followers:
-            lowest = progress.lowest_end(lowest, now)
+            lowest = progress.lowest_replicated_end_offset(lowest, now)
             inherits = offsets.high_watermark < lowest <= offsets.epoch_start
-            if inherits and not progress.may_commit_inherited(effects, lowest, now):
+            if inherits and not progress.may_commit_earlier_epochs(effects, lowest, now):
                 return
         if lowest <= offsets.high_watermark:
             return
@@ -499,12 +501,12 @@ class Machine:
         self._advance_watermark(effects, now)
         own, committed = self._durable_end(), self.offsets.high_watermark
         if self._persisting:
-            for waiter in _pop_reached(self._persisting, own):
+            for waiter in _pop_satisfied_waiters(self._persisting, own):
                 effects.append(Answer(waiter.ticket, waiter.answer))
         if not self._committing or self._committing[0].end > committed:
             return
         short = len(self.progress.isr.committed) < self.progress.min_isr
-        for waiter in _pop_reached(self._committing, committed):
+        for waiter in _pop_satisfied_waiters(self._committing, committed):
             if short:
                 error = errors.NotEnoughReplicasAfterAppendError(f"only {len(self.isr)} in-sync replicas are left")
                 effects.append(Answer(waiter.ticket, make_refusal(error, self.epoch)))
@@ -515,7 +517,7 @@ class Machine:
         """Disconnect the followers, and refuse all waiting requests."""
         effects: list[Effect] = []
         self.progress.resign(effects)
-        error = self.check_epoch(self.epoch)
+        error = self.leader_epoch_error(self.epoch)
         assert error is not None
         answer = make_refusal(error, self.epoch)
         for waiters in (self._persisting, self._committing):
@@ -527,7 +529,7 @@ class Machine:
         return effects
 
 
-def _enqueue(waiters: list[_Waiter], waiter: _Waiter) -> None:
+def _insert_waiter_by_offset(waiters: list[_Waiter], waiter: _Waiter) -> None:
     """Only a duplicate can wait for a lower end than the batch before it."""
     if waiters and waiter.end < waiters[-1].end:
         insort(waiters, waiter, key=attrgetter("end"))
@@ -535,7 +537,7 @@ def _enqueue(waiters: list[_Waiter], waiter: _Waiter) -> None:
         waiters.append(waiter)
 
 
-def _pop_reached(waiters: list[_Waiter], end: int) -> list[_Waiter]:
+def _pop_satisfied_waiters(waiters: list[_Waiter], end: int) -> list[_Waiter]:
     """Remove and return those that wait for no more than this end."""
     count = 0
     while count < len(waiters) and waiters[count].end <= end:

@@ -25,10 +25,10 @@ LOOK_S = 0.002
 LEAVE_S = 0.1
 
 
-async def leave_journal(leader: LeaderService) -> None:
+async def sync_segment_before_move(leader: LeaderService) -> None:
     """Sync the segment while this leader still serves. Then the next leader need not read the journal."""
     deadline = leader.loop.time() + LEAVE_S
-    leader.syncer.allow_journal(False)
+    leader.syncer.set_journal_allowed(False)
     while leader.log.links.spent and leader.loop.time() < deadline:
         await asyncio.sleep(LOOK_S)
 

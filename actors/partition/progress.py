@@ -101,7 +101,7 @@ class FollowerTracker:
         # The broker epoch of each member of the pending ISR proposal.
         self._proposed_epochs: dict[int, int] = {}
         # The epoch of the last inherited record and this leader epoch, if other epochs lie between them. It is set once
-        # the ISR has all inherited records. ``_gap_known``: the controller has it. See ``may_commit_inherited``.
+        # the ISR has all inherited records. ``_gap_known``: the controller has it. See ``may_commit_earlier_epochs``.
         self._gap: tuple[int, int] | None = None
         self._proposed_gap: tuple[int, int] | None = None
         self._gap_known = False
@@ -157,7 +157,7 @@ class FollowerTracker:
             effects.append(Tell(lane, self._fetch_response_header(code=OffsetOutOfRangeError.code)))
             return False
         if fetch.last_epoch >= 0:
-            epoch, end = self._epoch_end(fetch.last_epoch)
+            epoch, end = self._end_offset_for_epoch(fetch.last_epoch)
             if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_check_divergence(fetch):
                 follower.offset = -1
                 effects.append(
@@ -226,11 +226,11 @@ class FollowerTracker:
         ends_at_start = fetch.high_watermark < fetch.offset == start and fetch.last_epoch < self.epochs.epoch_at(start)
         return ends_at_start and fetch.node not in self.isr.maximal
 
-    def _epoch_end(self, asked: int) -> tuple[int, int]:
+    def _end_offset_for_epoch(self, asked: int) -> tuple[int, int]:
         """The largest epoch not above the one asked, and where it ends in our log."""
         epoch, end = self.epochs.end_offset_for(asked, self._offsets.end)
         # The asked epoch is above all epochs of this log, so the whole log belongs to lower epochs.
-        return (epoch, end) if epoch >= 0 else (max(self.epochs.latest, 0), self._offsets.end)
+        return (epoch, end) if epoch >= 0 else (max(self.epochs.latest_epoch, 0), self._offsets.end)
 
     def _fetch_response_header(
         self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1
@@ -293,7 +293,7 @@ class FollowerTracker:
                 self._send_records(effects, follower, follower.parked)
         self.schedule_tick_by(now + CHECK_S)
 
-    def lowest_end(self, lowest: int, now: float) -> int:
+    def lowest_replicated_end_offset(self, lowest: int, now: float) -> int:
         """The lowest durable end in the maximal ISR and among followers about to join, which must not be outrun."""
         maximal, followers = self.isr.maximal, self.followers
         for node in maximal:
@@ -305,7 +305,7 @@ class FollowerTracker:
                 lowest = follower.end
         return lowest
 
-    def may_commit_inherited(self, effects: list[Effect], lowest: int, now: float) -> bool:
+    def may_commit_earlier_epochs(self, effects: list[Effect], lowest: int, now: float) -> bool:
         """Whether records of earlier epochs may be committed without a record of this epoch (L16).
 
         A leader in between may have written other records at their offsets. A disk that is rolled back to those would

@@ -13,7 +13,7 @@ from typing import final
 from ..lanes.lane import Lane
 from ..messages import WATCH_NOTICES, Advanced, Hello, WatchEnded
 from ..runtime.system import System
-from ..storage.bell import Ringer, partition_salt, partition_slot, state_stamp
+from ..storage.bell import Ringer, leader_state_hash, partition_salt, partition_slot
 from ..storage.leader_state import StateFile
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -23,7 +23,7 @@ NOTICES = WATCH_NOTICES
 
 @final
 class Publisher:
-    """The state of one leader, for the gateways. ``publish`` comes before any answer that follows from the state."""
+    """The state of one leader, for the gateways. ``publish_log_state`` comes before any answer that follows from the state."""
 
     def __init__(self, system: System, hello: Hello, directory: str, run_dir: Path) -> None:
         self._node = hello.node
@@ -55,12 +55,12 @@ class Publisher:
 
     @property
     def can_skip_publish(self) -> bool:
-        """Whether ``publish`` of a busy leader would do nothing."""
+        """Whether ``publish_log_state`` of a busy leader would do nothing."""
         return self.deferred and not self._watchers and not self._watch_ended
 
     def publish_first_state(self, state: Advanced) -> None:
         """Publish the first state. A gateway may still believe that it watches the old leader."""
-        self.publish(state)
+        self.publish_log_state(state)
         self._signal_gateways()
 
     def on_lane_opened(self, lane: Lane) -> None:
@@ -80,7 +80,7 @@ class Publisher:
         """Tell this gateway each new state."""
         self._watchers[lane] = NOTICES
 
-    def publish(self, state: Advanced, *, to_all: bool = False, busy: bool = False) -> None:
+    def publish_log_state(self, state: Advanced, *, to_all: bool = False, busy: bool = False) -> None:
         """Let every gateway know this state. ``to_all``: also those that do not watch get a message.
 
         ``busy``: further states will follow soon, and then ``write_deferred_state``.
@@ -104,7 +104,7 @@ class Publisher:
             # file is not, so the end of a watch may have gone unnoticed.
             self._watch_ended = False
             self._signal_gateways()
-        elif watchers and not one_lane and not self._bell.notify_gateways(state_stamp(self._salt, state)):
+        elif watchers and not one_lane and not self._bell.notify_gateways(leader_state_hash(self._salt, state)):
             self._signal_gateways()
         if to_all:
             self._notify_non_watchers(state)

@@ -75,9 +75,9 @@ class Queries(Component):
     @handles(FindOffset)
     def _find_offset(self, lane: Lane, request: int, message: FindOffset) -> OffsetFound | None:
         if message.timestamp >= 0 or message.timestamp == NEWEST:
-            self._slow_job_queue(message.epoch).add(self._search_by_timestamp(lane, request, message))
+            self._slow_job_queue(message.epoch).add_job(self._search_by_timestamp(lane, request, message))
             return None
-        self._check_epoch(message.epoch)
+        self._check_leader_epoch(message.epoch)
         if message.probe and (obstacle := self._obstacle()):
             raise errors.KafkaStorageError(obstacle)
         if message.timestamp == RECORDS_END:
@@ -91,17 +91,21 @@ class Queries(Component):
 
     @handles(FindEpochEnd)
     def _find_epoch_end(self, lane: Lane, request: int, message: FindEpochEnd) -> EpochEndFound:
-        self._check_epoch(message.epoch)
+        self._check_leader_epoch(message.epoch)
         epoch, end = self._log.end_offset_for_epoch(message.asked_epoch)
         return EpochEndFound(leader_epoch=epoch, end_offset=end)
 
     @handles(TrimLog)
-    def _trim_log(self, lane: Lane, request: int, message: TrimLog) -> None:
+    def _queue_log_trim(self, lane: Lane, request: int, message: TrimLog) -> None:
         line = self._slow_job_queue(message.epoch)
-        line.add(self._trim(lane, request, message.epoch, self._machine.trim_target(message.offset)))
+        line.add_job(
+            self._run_trim_and_reply(
+                lane, request, message.epoch, self._machine.resolve_delete_records_offset(message.offset)
+            )
+        )
 
-    def _check_epoch(self, epoch: int) -> None:
-        if (error := self._machine.check_epoch(epoch)) is not None:
+    def _check_leader_epoch(self, epoch: int) -> None:
+        if (error := self._machine.leader_epoch_error(epoch)) is not None:
             raise error
 
     def _find_special_offset(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
@@ -114,14 +118,14 @@ class Queries(Component):
         elif timestamp == EARLIEST_LOCAL:
             offset = max(machine.offsets.log_start, machine.offsets.local_start)
         elif timestamp in (LATEST_TIERED, EARLIEST_PENDING) and self._log.tier_id:
-            offset = self._find_tiered(timestamp)
+            offset = self._find_tiered_offset(timestamp)
             # As in Kafka, these name only a record that the client may read.
             offset = offset if offset < end else -1
         else:
             offset = -1
-        return OffsetFound(offset=offset, leader_epoch=self._log.epochs.epoch_at(offset))
+        return OffsetFound(offset=offset, leader_epoch=self._log.leader_epoch_cache.epoch_at(offset))
 
-    def _find_tiered(self, timestamp: int) -> int:
+    def _find_tiered_offset(self, timestamp: int) -> int:
         """The last uploaded offset (KIP-1005), or the next one to upload (KIP-1023); -1 if none is known."""
         remote, offsets = self._upkeep.remote_tier, self._machine.offsets
         if timestamp == LATEST_TIERED:
@@ -132,16 +136,16 @@ class Queries(Component):
 
     def _slow_job_queue(self, epoch: int) -> Line:
         """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
-        self._check_epoch(epoch)
+        self._check_leader_epoch(epoch)
         if self._slow.job_count + self._remote_searches >= SLOW_JOBS_MAX:
             raise errors.RequestTimedOutError(
                 f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
             )
         return self._slow
 
-    def _trim(self, lane: Lane, request: int, epoch: int, offset: int) -> Steps[None]:
+    def _run_trim_and_reply(self, lane: Lane, request: int, epoch: int, offset: int) -> Steps[None]:
         def confirm_epoch(go_on: Callable[[], None]) -> bool:
-            if (error := self._machine.check_epoch(epoch)) is not None:
+            if (error := self._machine.leader_epoch_error(epoch)) is not None:
                 self._fail((lane, request), error)
                 go_on()
             return error is None
@@ -164,18 +168,18 @@ class Queries(Component):
         whole = self._machine.offsets.high_watermark >= self._machine.offsets.epoch_start
         try:
             found = yield from find_offset_by_timestamp(self._log, message.timestamp)
-            self._check_epoch(message.epoch)
+            self._check_leader_epoch(message.epoch)
         except (errors.KafkaError, errors.StorageError) as error:
             self._fail((lane, request), error)
             return
         offset, timestamp, epoch = found or (-1, -1, -1)
         local = OffsetFound(offset=offset, timestamp=timestamp, leader_epoch=epoch)
-        if self._log.start_offset < self._log.local_start:
-            self._search_remote(message, local, partial(self._on_search_done, lane, request, message, whole))
+        if self._log.start_offset < self._log.local_start_offset:
+            self._search_remote_tier(message, local, partial(self._on_search_done, lane, request, message, whole))
         else:
             self._on_search_done(lane, request, message, whole, local)
 
-    def _search_remote(
+    def _search_remote_tier(
         self, query: FindOffset, local: OffsetFound, done: Callable[[OffsetFound | errors.KafkaError], None]
     ) -> None:
         """Give ``done`` the result for both tiers.
@@ -200,7 +204,7 @@ class Queries(Component):
             partition=self._key[1],
             epoch=query.epoch,
             start=self._log.start_offset,
-            end=self._log.local_start,
+            end=self._log.local_start_offset,
             timestamp=max(local.timestamp, 0) if newest else query.timestamp,
             newest=newest,
         )

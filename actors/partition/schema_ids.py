@@ -24,7 +24,7 @@ class SchemaIds:
         self.used: set[SchemaUse] = set()
         self.doubtful: set[SchemaUse] = set()
 
-    def check(self, part: str, data: memoryview, header: memoryview | None) -> None:
+    def check_payload_schema_id(self, part: str, data: memoryview, header: memoryview | None) -> None:
         """Raises ``PayloadError``."""
         if header is None and bytes(data[:5]) == self._passed.get(part):
             return

@@ -49,7 +49,7 @@ class Transactions:
 
     # Batches
 
-    def record_batch(self, header: BatchHeader) -> None:
+    def track_first_sequence(self, header: BatchHeader) -> None:
         """A producer's transactional batch has arrived. The log lets a new producer begin at any sequence, but a later
         batch must not pass this one if it is refused: the producer may split it and send it again."""
         producer = (header.producer_id, header.producer_epoch)
@@ -78,7 +78,7 @@ class Transactions:
             return False
         return last.marker.producer_epoch == header.producer_epoch and last.marker.transaction_version < EPOCH_EACH
 
-    def append_error(self, header: BatchHeader, enlisted_at: int, from_zero: bool) -> KafkaError | None:
+    def append_rejection_error(self, header: BatchHeader, enlisted_at: int, from_zero: bool) -> KafkaError | None:
         """The error for a transactional batch that must not be appended; see ``Append``."""
         # A group's batch has no sequence. If the group has held it, the next transaction may be open already.
         late = header.base_sequence < 0 <= enlisted_at and self.has_ended_since(header, enlisted_at)

@@ -51,7 +51,7 @@ class Validation:
     def close(self) -> None:
         self._lanes.close()
 
-    def check(self, batch: memoryview, header: BatchHeader, config: LogConfig) -> Steps[None]:
+    def validate_batch_schemas(self, batch: memoryview, header: BatchHeader, config: LogConfig) -> Steps[None]:
         """Raises ``InvalidRecordError``, or ``NotEnoughReplicasError`` if the producer should send the batch again."""
         ids = yield from self._check_schema_ids(batch, header, config)
         uses = [use for use in ids.used if use.part in config.checked_payloads]
@@ -74,7 +74,9 @@ class Validation:
         strategies, asked = dict(config.subject_strategies), 0
         while True:
             ids = SchemaIds(strategies, self._verdicts)
-            error: KafkaError | None = yield from validate_batch(batch, header, config, strategies, ids.check)
+            error: KafkaError | None = yield from validate_batch(
+                batch, header, config, strategies, ids.check_payload_schema_id
+            )
             if error is None:
                 return ids
             if not ids.doubtful or asked == 2:
@@ -88,7 +90,7 @@ class Validation:
         self, request: m.Message, expected: type[Reply], timeout_s: float, payload: Sequence[bytes] = ()
     ) -> Steps[Reply]:
         config, loop = self._system.config, self._system.loop
-        if not config.registry.on:
+        if not config.registry.is_enabled:
             raise InvalidRecordError(
                 f"the topic {self._topic} checks the schemas of its records, and node {config.node.id} has no schema "
                 "registry: set registry.port on every node, or turn the topic's validation off"

@@ -63,12 +63,12 @@ class Verification:
             self._mailbox.refuse(mail, error)
             return
         self._write_pending_changes(header.producer_id)
-        self._rules.record_batch(header)
+        self._rules.track_first_sequence(header)
         waiting = self._waiting.get((header.producer_id, header.producer_epoch))
         if mail.writer:
             # A group's records must keep their order, so its Gateway has asked the coordinator beforehand.
             self._queue_appends(header.producer_id, [mail])
-        elif waiting is None and header.has_producer and self._rules.would_open_transaction(header):
+        elif waiting is None and header.has_producer_id and self._rules.would_open_transaction(header):
             self._request_verification(header, [mail])
         elif waiting is None:
             self._mailbox.post(mail)
@@ -90,7 +90,7 @@ class Verification:
 
     def _queue_appends(self, producer_id: int, batches: list[Mail]) -> None:
         for mail in batches:
-            if producer_id not in self._log.producers:
+            if producer_id not in self._log.producer_states:
                 self._write_pending_changes(producer_id)
             self._changing.add(producer_id)
             self._mailbox.post(mail)
@@ -98,7 +98,7 @@ class Verification:
     def _request_verification(self, header: BatchHeader, waiting: list[Mail]) -> None:
         self._waiting[header.producer_id, header.producer_epoch] = waiting
         lane, _request = cast(tuple[Lane, int], waiting[-1].ticket)
-        known = self._log.producers.get(header.producer_id)
+        known = self._log.producer_states.get(header.producer_id)
         request = VerifyTransaction(
             producer_id=header.producer_id,
             producer_epoch=header.producer_epoch,

@@ -16,13 +16,13 @@ from logeion.log.disk.store import is_disk_full
 from logeion.log.log import AppendInfo, Log
 from logeion.wire import errors
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader, check_produced, read_header
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.native import mypyc_attr
 
 from ..lanes.stream import Frame
 from ..messages import WriteMarker
 from ..rules.refused_batches import Refusals
-from ..runtime.loop.actor_scope import ignore
+from ..runtime.loop.actor_scope import do_nothing
 from ..storage.room import Room
 from .effects import Mail, Refuse, Written
 from .transactions import Transactions
@@ -55,11 +55,11 @@ class Writer:
         self._epoch = epoch
         self._new_batches = self._new_bytes = 0
         self._refusals = Refusals()
-        self.transactions: Transactions = Transactions(log.producers, log.end_offset)
+        self.transactions: Transactions = Transactions(log.producer_states, log.end_offset)
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
-        self._on_full = ignore
+        self._on_full = do_nothing
 
     def pop_unsynced_counts(self) -> tuple[int, int]:
         """How many batches and bytes were written since the last call."""
@@ -67,7 +67,7 @@ class Writer:
         self._new_batches = self._new_bytes = 0
         return found
 
-    def refuse(self, effect: Refuse) -> None:
+    def release_refused_batch(self, effect: Refuse) -> None:
         """Release a refused batch, and remember the refusal if the producer must send again from this batch on."""
         batch = effect.mail.batch
         if not isinstance(batch, Batch):
@@ -84,7 +84,7 @@ class Writer:
             header = read_header(mail.batch.frame.view)
             # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
             # then never send the batch again.
-            if header.producer_id >= 0 and self._log.producers.check_epoch_and_sequence(header) is None:
+            if header.producer_id >= 0 and self._log.producer_states.check_epoch_and_sequence(header) is None:
                 self._refusals.record_refusal((None, header.producer_id, header.producer_epoch), header.base_sequence)
 
     def remember_early_refusal(self, mail: Mail) -> None:
@@ -102,13 +102,13 @@ class Writer:
                 return
         elif header.producer_id >= 0:
             with contextlib.suppress(errors.KafkaError):
-                if self._log.producers.check_epoch_and_sequence(header) is not None:
+                if self._log.producer_states.check_epoch_and_sequence(header) is not None:
                     return
             self._refusals.record_refusal((None, header.producer_id, header.producer_epoch), header.base_sequence)
         self._on_full()
         raise errors.KafkaStorageError(self._room.format_disk_full_error())
 
-    def _check_order(self, header: BatchHeader) -> None:
+    def _check_no_earlier_refusal(self, header: BatchHeader) -> None:
         """Raise ``NotEnoughReplicasError`` for a batch behind one that was refused for lack of replicas or room."""
         producer = (None, header.producer_id, header.producer_epoch)
         if self._refusals.must_refuse(producer, header.base_sequence):
@@ -118,7 +118,7 @@ class Writer:
                 "sync, or the disk or a queue was full: send that one first"
             )
 
-    def write(
+    def append_batches(
         self, mail: list[Mail], now_ms: int
     ) -> tuple[list[Written | errors.KafkaError], errors.StorageError | None]:
         """Append these batches. Returns what became of each, and the error after which this replica must end."""
@@ -140,9 +140,9 @@ class Writer:
                         self._check_disk_space(item, header)
                     room -= len(view)
                     if self._refusals:
-                        self._check_order(header)
+                        self._check_no_earlier_refusal(header)
                     if header.attributes & TRANSACTIONAL:
-                        self._check_transactional(header, batch)
+                        self._check_transactional_batch(header, batch)
                     if batch.inspected is None:
                         batches.append((view, header))
                     elif isinstance(batch.inspected, errors.KafkaError):
@@ -193,7 +193,7 @@ class Writer:
                 batch.frame.release()
         return settled, broken
 
-    def write_mirrored(self, batches: Data, now_ms: int) -> None:
+    def append_mirrored_batches(self, batches: Data, now_ms: int) -> None:
         """Append batches that have their offsets. Raises ``KafkaStorageError``, and what ``append_fetched`` raises."""
         if self._room.measure_unless_plenty().free_bytes_for_producers <= 0:
             self._on_full()
@@ -207,8 +207,8 @@ class Writer:
                 self._on_full()
             raise
 
-    def _check_transactional(self, header: BatchHeader, batch: Batch) -> None:
-        error = self.transactions.append_error(header, batch.enlisted_at, batch.from_zero)
+    def _check_transactional_batch(self, header: BatchHeader, batch: Batch) -> None:
+        error = self.transactions.append_rejection_error(header, batch.enlisted_at, batch.from_zero)
         if error is not None:
             raise error
 
@@ -223,7 +223,7 @@ def validate_batch(view: Data, limit: int, writer: str) -> BatchHeader | errors.
 
 
 def _build_control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader]:
-    batch = build_marker(
+    batch = build_txn_marker_batch(
         marker.producer_id,
         marker.producer_epoch,
         commit=marker.commit,

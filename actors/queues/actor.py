@@ -17,15 +17,15 @@ from ..lanes.lane import Lane, LaneError, LaneTimeout, RefusedError
 from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import IDLE
-from ..rules.queue_settings import EARLIEST, QueueSettings, duration_ms
-from ..rules.queues_topic import queue_socket
+from ..rules.queue_settings import EARLIEST, QueueSettings, parse_reset_duration_ms
+from ..rules.queues_topic import queue_socket_name
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.loop.stall_alarm import StallAlarm
 from ..runtime.specs import GroupSpec
 from ..runtime.system import System
 from ..storage.remote_view import RemoteReadError
 from ..storage.tail import WATCH_S
-from .batches import Batches, mark_sparse, merge_adjacent_spans
+from .batches import Batches, mark_spans_worth_cutting, merge_adjacent_spans
 from .dead_letters import DeadLetters
 from .ledger import truncate_progress
 from .machine import QueueMachine
@@ -88,11 +88,11 @@ class QueueShell(CompanionShell):
     async def start(self) -> None:
         """Meet the partition's leader, and listen."""
         spec = self.spec
-        self._partition = await self.dial_partition()
+        self._partition = await self.dial_partition_leader()
         state = await self.request_or_exit(self._partition, m.Watch(epoch=self._epoch, offset=-1), m.Advanced)
         key = spec.topic_id, spec.partition
-        self._batches = Batches(self.system, spec.directory, spec.run_dir, key, state, self._schedule_work)
-        self.listen(queue_socket(spec.group, spec.topic_id, spec.partition))
+        self._batches = Batches(self.system, spec.log_directory, spec.run_dir, key, state, self._schedule_work)
+        self.listen(queue_socket_name(spec.group, spec.topic_id, spec.partition))
         self._end_if_idle()
 
     async def stop(self) -> None:
@@ -102,14 +102,14 @@ class QueueShell(CompanionShell):
         self._batches.close()
 
     def _now_ms(self) -> int:
-        return self._clock_ms + int(self._alarm.time() * 1000)
+        return self._clock_ms + int(self._alarm.check_stall_and_get_time() * 1000)
 
     # Loading
 
     async def _build_machine(self, opened: m.ProgressOpened) -> QueueMachine:
         progress, inherited_end = opened.progress, 0
         if progress is None:
-            progress = m.QueueProgress(await self._first_offset())
+            progress = m.QueueProgress(await self._resolve_auto_offset_reset())
         elif opened.written_in >= 0:
             inherited_end = self._batches.state.end
             # After an unclean election, offsets that the group has finished may get new records.
@@ -124,17 +124,19 @@ class QueueShell(CompanionShell):
         self._schedule_work()
         return machine
 
-    async def _first_offset(self) -> int:
+    async def _resolve_auto_offset_reset(self) -> int:
         """Where a new group begins, by ``share.auto.offset.reset``."""
         reset = self._settings.offset_reset
-        if (back_ms := duration_ms(reset)) is not None:
+        if (back_ms := parse_reset_duration_ms(reset)) is not None:
             moments = [max(0, self.system.now_ms() - back_ms), AT_END]
         else:
             moments = [AT_START if reset.lower() == EARLIEST else AT_END]
         # The end is found first, so that a record which comes between the two searches is not skipped.
         offsets = []
         for moment in reversed(moments):
-            question = m.FindOffset(epoch=self._epoch, timestamp=moment, read_committed=self._settings.read_committed)
+            question = m.FindOffset(
+                epoch=self._epoch, timestamp=moment, read_committed=self._settings.is_read_committed
+            )
             found = await self._query_leader(question)
             assert isinstance(found, m.OffsetFound)
             offsets.append(found.offset)
@@ -160,26 +162,26 @@ class QueueShell(CompanionShell):
 
     @handles(m.Acquire)
     def _on_acquire(self, lane: Lane, request: int, message: m.Acquire) -> None:
-        self._configure(message.configs)
+        self._apply_group_configs(message.configs)
         self._wishes.append(_Wish(lane, request, message, self._used_at))
         self._serve_acquire_requests()
 
     @handles(m.Acknowledge)
     def _on_acknowledge(self, lane: Lane, request: int, message: m.Acknowledge) -> None:
-        self._configure(message.configs)
-        self._acknowledge(lane, request, message)
+        self._apply_group_configs(message.configs)
+        self._apply_acknowledgements(lane, request, message)
 
     @handles(m.ReleaseLocks)
-    def _on_release(self, lane: Lane, request: int, message: m.ReleaseLocks) -> None:
+    def _on_release_locks(self, lane: Lane, request: int, message: m.ReleaseLocks) -> None:
         self._release_locks(lane, message.member)
 
     @handles(m.ReturnUnsent)
-    def _on_unsent(self, lane: Lane, request: int, message: m.ReturnUnsent) -> None:
+    def _on_return_unsent(self, lane: Lane, request: int, message: m.ReturnUnsent) -> None:
         self._batches.clear_header_cache()
         if self.machine is not None:
-            self.machine.return_unsent(message.member, message.ranges)
+            self.machine.return_unsent_records(message.member, message.ranges)
 
-    def _configure(self, configs: dict[str, str]) -> None:
+    def _apply_group_configs(self, configs: dict[str, str]) -> None:
         if configs != self._configs:
             self._configs, self._settings = configs, QueueSettings.from_configs(configs)
             self._looked = False
@@ -191,18 +193,18 @@ class QueueShell(CompanionShell):
     async def _run_progress_writer(self) -> None:
         self._shut_down(await self.writer.run())
 
-    def _acknowledge(self, lane: Lane, request: int, message: m.Acknowledge, loaded: bool = True) -> None:
+    def _apply_acknowledgements(self, lane: Lane, request: int, message: m.Acknowledge, loaded: bool = True) -> None:
         if not loaded:
             _refuse(lane, request, self._store_timeout_error())
         elif self.machine is None:
-            self.writer.when_stored(partial(self._acknowledge, lane, request, message))
+            self.writer.call_when_stored(partial(self._apply_acknowledgements, lane, request, message))
         else:
             try:
-                self.machine.acknowledge(message, self._now_ms())
+                self.machine.apply_acknowledgements(message, self._now_ms())
             except errors.KafkaError as error:
                 _refuse(lane, request, error)
             else:
-                self.writer.when_stored(partial(self._reply_to_acknowledge, lane, request))
+                self.writer.call_when_stored(partial(self._reply_to_acknowledge, lane, request))
 
     def _reply_to_acknowledge(self, lane: Lane, request: int, durable: bool) -> None:
         if durable:
@@ -227,16 +229,16 @@ class QueueShell(CompanionShell):
             lane.reply(wish.request, m.Acquired(more=True))
         if self.machine is not None:
             self.machine.release_locks(lane, member, self._now_ms())
-            self._skip_markers()
+            self._skip_transaction_markers()
 
-    def _skip_markers(self) -> None:
+    def _skip_transaction_markers(self) -> None:
         """A worker has left, so no fetch may reach the marker behind its last job."""
         self._looked = False
-        machine, batches = self._refresh_machine(), self._batches
+        machine, batches = self._machine_with_fresh_log_bounds(), self._batches
         # This is not worth a download from the tiered store.
         if machine is not None and machine.start_offset >= batches.state.local_start:
             batches.begin_acquisition(machine.end)
-            machine.skip_markers(batches.batch_at)
+            machine.skip_transaction_markers(batches.batch_at)
 
     # Acquiring
 
@@ -244,15 +246,17 @@ class QueueShell(CompanionShell):
         """Answer the wishes in their order, until one has to wait for a write or for the disk."""
         while self._wishes:
             wish = self._wishes[0]
-            machine = self._refresh_machine()
+            machine = self._machine_with_fresh_log_bounds()
             # Even an empty answer waits for the first write. Else a crash could move a new group's start past records.
             lease_end = self.writer.lease_end
-            if machine is None or (wish.came > lease_end and (lease_end == -math.inf or self._has_records(machine))):
+            if machine is None or (
+                wish.came > lease_end and (lease_end == -math.inf or self._has_acquirable_records(machine))
+            ):
                 if not self._renewing:
                     self._renewing = True
-                    self.writer.when_stored(self._on_lease_renewal, new_write=True)
+                    self.writer.call_when_stored(self._on_lease_renewal, new_write=True)
                 return
-            if not self._try_acquire(wish, machine):
+            if not self._try_acquire_records(wish, machine):
                 return
             self._wishes.popleft()
 
@@ -263,28 +267,28 @@ class QueueShell(CompanionShell):
             _refuse(wish.lane, wish.request, self._store_timeout_error())
         self._schedule_work()
 
-    def _refresh_machine(self) -> QueueMachine | None:
+    def _machine_with_fresh_log_bounds(self) -> QueueMachine | None:
         """The machine, after a look at the log's start and end."""
         machine = self.writer.machine
         if machine is not None and not self._looked:
             self._looked = True
-            self._batches.refresh(read_committed=machine.settings.read_committed)
-            if deleted := machine.trim(self._batches.state.log_start):
+            self._batches.refresh_log_state(read_committed=machine.settings.is_read_committed)
+            if deleted := machine.advance_log_start(self._batches.state.log_start):
                 spec = self.spec
                 self.send_to_node(
                     m.JobsDeleted(group=spec.group, topic=spec.topic, partition=spec.partition, offsets=deleted)
                 )
         return machine
 
-    def _has_records(self, machine: QueueMachine) -> bool:
+    def _has_acquirable_records(self, machine: QueueMachine) -> bool:
         # A wish does not wait for the store: its fetch goes on to the member's other partitions.
-        return not self._batches.downloading and machine.has_records(self._batches.readable_end)
+        return not self._batches.downloading and machine.has_acquirable_records(self._batches.readable_end)
 
-    def _try_acquire(self, wish: _Wish, machine: QueueMachine) -> bool:
+    def _try_acquire_records(self, wish: _Wish, machine: QueueMachine) -> bool:
         """Returns False if the wish has to wait for the disk."""
         batches = self._batches
         batches.begin_acquisition(machine.end)
-        ranges, spans = machine.acquire(wish.message, wish.lane, batches.batch_at, self._now_ms())
+        ranges, spans = machine.acquire_records(wish.message, wish.lane, batches.batch_at, self._now_ms())
         if not ranges and batches.damage is not None:
             error, offset = batches.damage
             if not isinstance(error, RemoteReadError):
@@ -299,10 +303,10 @@ class QueueShell(CompanionShell):
             return False
         if ranges:
             self.limit_reports.end_wait(None)
-        more = self._has_records(machine)
+        more = self._has_acquirable_records(machine)
         if not more:
             self._hungry[wish.lane] = None
-        spans = merge_adjacent_spans(mark_sparse(spans, ranges), wish.message.max_bytes)
+        spans = merge_adjacent_spans(mark_spans_worth_cutting(spans, ranges), wish.message.max_bytes)
         wish.lane.reply(wish.request, m.Acquired(ranges=ranges, spans=spans, more=more))
         return True
 
@@ -319,12 +323,12 @@ class QueueShell(CompanionShell):
         if self._ending:
             return
         self._serve_acquire_requests()
-        machine = self._refresh_machine() if self._hungry else self.machine
+        machine = self._machine_with_fresh_log_bounds() if self._hungry else self.machine
         self._looked = False
         self.writer.flush()
         if machine is None:
             return
-        if self._hungry and self._has_records(machine):
+        if self._hungry and self._has_acquirable_records(machine):
             hungry, self._hungry = self._hungry, {}
             for lane in hungry:
                 lane.tell(m.RecordsAvailable())
@@ -332,13 +336,13 @@ class QueueShell(CompanionShell):
             self._watching = True
             watch = m.Watch(epoch=self._epoch, offset=self._batches.state.high_watermark)
             self._partition.call(watch, on_reply=self._on_watch_response, timeout_s=WATCH_S)
-        self._report_limit(machine)
+        self._report_blocking_limit(machine)
         if machine.due_ms < math.inf:
-            self._alarm.set((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
+            self._alarm.set_deadline((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
         if machine.archiving.all and (self._mailing is None or self._mailing.done()):
-            self._mailing = self.spawn(self._dead_letters.write_all())
+            self._mailing = self.spawn(self._dead_letters.write_pending_dead_letters())
 
-    def _report_limit(self, machine: QueueMachine) -> None:
+    def _report_blocking_limit(self, machine: QueueMachine) -> None:
         if self._hungry and (setting := machine.blocking_limit(self._batches.readable_end)):
             cause = f"{self.spec.actor[:400]!r} delivers no more records until earlier ones are finished"
             self.limit_reports.begin_wait(None, setting, cause)

@@ -96,13 +96,13 @@ class Batches(Component):
         self._downloaded.set()
         self._on_loaded()
 
-    def refresh(self, *, read_committed: bool) -> None:
+    def refresh_log_state(self, *, read_committed: bool) -> None:
         """Learn all that is committed by now. If the leader's state file cannot tell, a watch will."""
         if read_committed != self._committed:
             self._committed = read_committed
             self.clear_header_cache()
         with contextlib.suppress(OSError):
-            if not self._state_file.is_unchanged() and (state := self._state_file.read()) is not None:
+            if not self._state_file.is_file_unchanged() and (state := self._state_file.read()) is not None:
                 self.update_log_state(state)
 
     def clear_header_cache(self) -> None:
@@ -114,12 +114,12 @@ class Batches(Component):
             if (file := self._pages.pop()[1]) is not None:
                 file.release()
 
-    def _add_page(self, page: list[Batch], file: Descriptor | None) -> Batch:
+    def _cache_header_page(self, page: list[Batch], file: Descriptor | None) -> Batch:
         if file is not None:
             file.retain()
         self._pages.appendleft((page, file))
         self._trim_page_cache(PAGES_MAX)
-        self._expiry.set(self.loop.time() + SWEEP_S)
+        self._expiry.set_if_earlier(self.loop.time() + SWEEP_S)
         return page[0]
 
     def close(self) -> None:
@@ -157,19 +157,21 @@ class Batches(Component):
             found = self._remote.read_slice(offset, self.readable_end, size, self._committed)
         finally:
             self.downloading = found is None and self._remote.has_pending_requests
-        return None if found is None else self._load_page(found.piece, offset, found)
+        return None if found is None else self._load_header_page(found.piece, offset, found)
 
     def _load_local_page(self, offset: int, size: int) -> Batch | None:
         state = self.state
         held = self._committed and state.unstable_from >= 0
         segment, position = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
-        piece = self._view.slice(offset, size, end_segment=segment, end_position=position, log_start=state.log_start)
+        piece = self._view.locate_batches(
+            offset, size, end_segment=segment, end_position=position, log_start=state.log_start
+        )
         if piece is None:
-            self._view.check_gap(offset, self.readable_end)
-            return self._add_page([Batch(offset, self.readable_end - 1)], None)
-        return self._load_page(piece, offset, None)
+            self._view.check_gap_is_from_compaction(offset, self.readable_end)
+            return self._cache_header_page([Batch(offset, self.readable_end - 1)], None)
+        return self._load_header_page(piece, offset, None)
 
-    def _load_page(self, piece: ByteRange, offset: int, remote: RemoteSlice | None) -> Batch | None:
+    def _load_header_page(self, piece: ByteRange, offset: int, remote: RemoteSlice | None) -> Batch | None:
         def on_page_loaded() -> None:
             piece.release()
             self.loading, self._loaded = False, offset
@@ -182,7 +184,7 @@ class Batches(Component):
         try:
             aborted = remote.aborted if remote else self._aborted_transactions(piece)
             page = [] if aborted is None else self._read_headers(piece, offset, aborted, remote.name if remote else "")
-            return self._add_page(page, piece.file) if page else None
+            return self._cache_header_page(page, piece.file) if page else None
         except OSError as error:
             raise wrap_os_error(error, "read a segment of", self._view.directory) from error
         finally:
@@ -225,17 +227,17 @@ class Batches(Component):
             if offset == end:
                 break
         if hole is not None and not chunk:
-            self._view.check_gap(hole.first, hole.last + 1)
+            self._view.check_gap_is_from_compaction(hole.first, hole.last + 1)
         if walk.fault and not page:
             raise StorageError(f"{self._view.directory} is damaged at offset {offset}", self._view.directory)
         return page
 
-    async def read(self, offset: int) -> bytes:
+    async def read_batch_bytes(self, offset: int) -> bytes:
         """The first batch that reaches this offset; no bytes if the log has none.
 
         Raises ``StorageError``, and ``KafkaError`` if the store fails, or the segment has just been deleted.
         """
-        piece = await self._first_batch(offset)
+        piece = await self._locate_batch_range(offset)
         if piece is None:
             return b""
         try:
@@ -247,10 +249,10 @@ class Batches(Component):
         finally:
             piece.release()
 
-    async def _first_batch(self, offset: int) -> ByteRange | None:
+    async def _locate_batch_range(self, offset: int) -> ByteRange | None:
         while (state := self.state).log_start <= offset:
             if offset >= state.local_start:
-                return self._view.slice(offset, 1, end_segment=state.segment, end_position=state.position)
+                return self._view.locate_batches(offset, 1, end_segment=state.segment, end_position=state.position)
             if found := self._remote.read_slice(offset, sys.maxsize, 1, False):
                 return found.piece
             self._downloaded.clear()
@@ -258,15 +260,15 @@ class Batches(Component):
         return None
 
 
-def mark_sparse(spans: list[FileSpan], ranges: list[tuple[int, int, int]]) -> list[FileSpan]:
+def mark_spans_worth_cutting(spans: list[FileSpan], ranges: list[tuple[int, int, int]]) -> list[FileSpan]:
     """These spans of single batches. Those that are worth cutting to the acquired ranges become ``sparse``."""
     large_bytes = sum([span.size for span in spans if span.size > UNCUT_BATCH_MAX])
     if not large_bytes or large_bytes <= UNCUT_JOB_MAX * sum([last - first + 1 for first, last, _ in ranges]):
         return spans
-    return [replace(span, sparse=True) if _is_sparse(span, ranges) else span for span in spans]
+    return [replace(span, sparse=True) if _is_worth_cutting(span, ranges) else span for span in spans]
 
 
-def _is_sparse(span: FileSpan, ranges: list[tuple[int, int, int]]) -> bool:
+def _is_worth_cutting(span: FileSpan, ranges: list[tuple[int, int, int]]) -> bool:
     low, high = span.first_offset, span.first_offset + span.offsets - 1
     within = ranges[bisect_left(ranges, low, key=itemgetter(1)) : bisect_right(ranges, high, key=itemgetter(0))]
     acquired = sum([min(last, high) - max(first, low) + 1 for first, last, _ in within])

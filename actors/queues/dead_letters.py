@@ -30,7 +30,7 @@ from ..runtime.companion import CompanionShell
 from ..runtime.loop.pacer import Line
 from . import letters
 from .batches import Batches
-from .leaders import LeaderLane, Retries, find_leader, route_of
+from .leaders import LeaderLane, Retries, find_leader, route_to_leader
 from .letters import Letters
 from .machine import QueueMachine
 from .progress_writer import ProgressWriter
@@ -64,7 +64,7 @@ class DeadLetters:
         self._line = Line(shell.system.pacer, shell.loop)
         self._target: LeaderLane | None = None
 
-    async def write_all(self) -> None:
+    async def write_pending_dead_letters(self) -> None:
         """Returns once no record is archiving."""
         machine = self._machine
         retries = Retries(partial(log.warning, "the dead letters of %s wait: %s", self._shell.spec.actor))
@@ -75,7 +75,7 @@ class DeadLetters:
                 # Without this, a record could have a dead letter and still be accepted after a change of leader.
                 if not await self._wait_until_stored():
                     continue
-                written = await self._write_letters(wanted)
+                written = await self._append_dead_letters(wanted)
             except (LaneError, KafkaError, StorageError) as error:
                 self._disconnect()
                 await retries.back_off(error)
@@ -87,7 +87,7 @@ class DeadLetters:
 
     async def _wait_until_stored(self) -> bool:
         stored: asyncio.Future[bool] = self._shell.loop.create_future()
-        self._writer.when_stored(future_result_setter(stored))
+        self._writer.call_when_stored(future_result_setter(stored))
         self._writer.flush()
         return await stored
 
@@ -96,7 +96,7 @@ class DeadLetters:
             self._target.lane.close()
             self._target = None
 
-    async def _write_letters(self, wanted: dict[int, Run]) -> int:
+    async def _append_dead_letters(self, wanted: dict[int, Run]) -> int:
         """Append the letters of the first of these offsets. Returns how many offsets are done."""
         settings, spec = self._machine.settings, self._shell.spec
         name = settings.dead_letter_topic
@@ -121,21 +121,21 @@ class DeadLetters:
 
     async def _connect_to_leader(self, question: m.FindLeader, found: m.LeaderFound) -> LeaderLane:
         target = self._target
-        if target is None or target.lane.closed or route_of(target.found) != route_of(found):
+        if target is None or target.lane.closed or route_to_leader(target.found) != route_to_leader(found):
             self._disconnect()
-            target = self._target = await LeaderLane.dial(self._shell, question, found, m.leader_socket)
+            target = self._target = await LeaderLane.dial(self._shell, question, found, m.leader_socket_name)
         return target
 
     async def _fill_batch(self, batch: Letters, wanted: dict[int, Run], config: LogConfig, *, copies: bool) -> int:
         header: BatchHeader | None = None
         records: dict[int, bytes] | None = {}
-        self._batches.refresh(read_committed=self._machine.settings.read_committed)
+        self._batches.refresh_log_state(read_committed=self._machine.settings.is_read_committed)
         for done, (offset, run) in enumerate(wanted.items()):
             if offset >= self._batches.state.high_watermark:
                 raise OffsetNotAvailableError(f"the new leader's watermark has not reached offset {offset} yet")
             reads = header is None or offset > header.last_offset
             if reads:
-                data = await self._batches.read(offset)
+                data = await self._batches.read_batch_bytes(offset)
                 header, records = read_header(data) if data else None, {}
                 if header is not None and copies and not header.is_control:
                     records = await self._extract_records(data, header, wanted, config)
@@ -145,7 +145,7 @@ class DeadLetters:
                 continue
             record = records.get(offset) if records is not None else None
             omitted = "" if record or not copies else letters.UNREADABLE if records is None else letters.GONE
-            if not batch.add(offset, run, record, omitted, self._machine.reasons.by_offset.get(offset)):
+            if not batch.try_add_dead_letter(offset, run, record, omitted, self._machine.reasons.by_offset.get(offset)):
                 return done
         return len(wanted)
 
@@ -160,6 +160,6 @@ class DeadLetters:
             raise StorageError(f"the batch at offset {header.base_offset} is damaged: {error}", "") from error
         try:
             find = partial(letters.find_records, header, wanted)
-            return await self._line.run(bodies.with_decompressed_body(data, header, config, find))
+            return await self._line.run_job(bodies.with_decompressed_body(data, header, config, find))
         except bodies.UNREADABLE:
             return None

@@ -30,7 +30,7 @@ async def find_leader(shell: CompanionShell, question: FindLeader) -> LeaderFoun
     return found
 
 
-def route_of(found: LeaderFound) -> Route:
+def route_to_leader(found: LeaderFound) -> Route:
     return Route(found.topic_id, found.partition, found.leader, found.epoch)
 
 
@@ -59,14 +59,18 @@ class LeaderLane:
         """``socket_of(topic_id, partition)`` names the actor at the other end. Raises ``LaneError``."""
         name = socket_of(found.topic_id, found.partition)
         where = shell.spec.run_dir if found.leader == shell.spec.node else (found.host, found.port)
-        return cls(shell, question, found, await dial_leader(shell.system, route_of(found), name, where, on_message))
+        return cls(
+            shell, question, found, await dial_leader(shell.system, route_to_leader(found), name, where, on_message)
+        )
 
     def call(self, message: Message, on_reply: OnReply, payload: Sequence[Buffer] = ()) -> None:
         """See ``Lane.call``."""
         shell = self._shell
-        self._alarm.set(shell.loop.time() + CHECK_S)
+        self._alarm.set_if_earlier(shell.loop.time() + CHECK_S)
         if self.found.leader == shell.spec.node:
-            shell.suspicion.call(self.lane, message, payload, on_reply=on_reply, timeout_s=ANSWER_S, probe=_PROBE)
+            shell.suspicion.call_with_hang_detection(
+                self.lane, message, payload, on_reply=on_reply, timeout_s=ANSWER_S, probe=_PROBE
+            )
         else:
             self.lane.call(message, payload, on_reply=on_reply, timeout_s=ANSWER_S)
 
@@ -84,7 +88,7 @@ class LeaderLane:
                 self.lane.close("the partition has a new leader epoch")
 
         if self.lane.pending_request_count:
-            self._alarm.set(self._shell.loop.time() + CHECK_S)
+            self._alarm.set_if_earlier(self._shell.loop.time() + CHECK_S)
             if self._shell.node_lane is not None:
                 self._shell.node_lane.call(self._question, on_reply=on_leader_found, timeout_s=NODE_S)
 

@@ -45,9 +45,9 @@ class Account:
         self.head, self.open, self.end = replace(snapshot, progress=None), Runs(), -1
         if snapshot.progress is not None:
             self.end = snapshot.progress.end
-            self.update(snapshot.progress)
+            self.apply_progress_changes(snapshot.progress)
 
-    def update(self, changes: m.QueueProgress) -> None:
+    def apply_progress_changes(self, changes: m.QueueProgress) -> None:
         """Apply changes. Locks are not stored, so the records between the two ends are available."""
         if changes.end > self.end:
             self.open.add(Run(self.end, changes.end - 1))
@@ -63,7 +63,7 @@ class Account:
         ranges = [run.to_stored() for run in self.open.all]
         return m.QueueProgress(self.end, ranges, self.dead, self.deleted) if self.end >= 0 else None
 
-    def snapshot(self) -> Snapshot:
+    def to_snapshot(self) -> Snapshot:
         """The record that replaces all earlier ones."""
         return replace(self.head, progress=self.progress)
 
@@ -124,7 +124,7 @@ class Ledger:
         # For each topic id: how far the metadata log must be read before a missing topic counts as deleted.
         self._topics: dict[str, int] = {}
 
-    def apply(self, key: QueueKey, value: Value) -> None:
+    def apply_record(self, key: QueueKey, value: Value) -> None:
         """Apply a record. An update whose snapshot was cut off is followed by a newer snapshot."""
         if value is None:
             self.accounts.pop(key, None)
@@ -132,19 +132,19 @@ class Ledger:
             self.accounts.setdefault(key, Account()).restore(value)
             self._topics.setdefault(key.topic_id, 0)
         elif key in self.accounts:
-            self.accounts[key].update(value.changes)
+            self.accounts[key].apply_progress_changes(value.changes)
 
     def _emit_record(self, step: Step, key: QueueKey, value: Value) -> None:
         self._offset += 1
         step.records.append((key, value))
 
     def _apply_and_emit(self, step: Step, key: QueueKey, value: Value) -> None:
-        self.apply(key, value)
+        self.apply_record(key, value)
         self._emit_record(step, key, value)
 
     # Queues
 
-    def open_writer(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> Step:
+    def open_writer_session(self, lane: Hashable, queue: m.Hello, message: m.OpenProgress) -> Step:
         """Make this lane the writer. Raises ``KafkaError``."""
         assert queue.topic_id is not None and queue.partition is not None and queue.epoch is not None
         step, key = Step(), QueueKey(message.group, queue.topic_id, queue.partition)
@@ -159,7 +159,7 @@ class Ledger:
             raise errors.FencedLeaderEpochError(f"a newer queue runs, in leader epoch {account.head.leader_epoch}")
         elif queue.epoch > account.head.leader_epoch:
             account.head = replace(account.head, leader_epoch=queue.epoch)
-            self._emit_record(step, key, account.snapshot())
+            self._emit_record(step, key, account.to_snapshot())
         self._evict_writer(step, account)
         account.writer, account.incarnation, self._keys[lane] = lane, queue.incarnation, key
         self._topics[key.topic_id] = max(self._topics[key.topic_id], message.applied)
@@ -223,7 +223,9 @@ class Ledger:
     def delete_progress(self, message: m.DeleteQueues) -> Step:
         """Forget a group's progress."""
         topic_ids = self._topics if message.topic_ids is None else set(message.topic_ids)
-        return self._delete([key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids])
+        return self._delete_progress_of_keys(
+            [key for key in self.accounts if key.group == message.group and key.topic_id in topic_ids]
+        )
 
     def _were_leased(self, keys: Iterable[QueueKey]) -> bool:
         return any(self.accounts[key].head.written_on >= 0 for key in keys if key in self.accounts)
@@ -233,9 +235,9 @@ class Ledger:
         gone = {topic_id for topic_id, needed in self._topics.items() if topic_id not in existing and needed <= applied}
         for topic_id in gone:
             del self._topics[topic_id]
-        return self._delete([key for key in self.accounts if key.topic_id in gone] if gone else [])
+        return self._delete_progress_of_keys([key for key in self.accounts if key.topic_id in gone] if gone else [])
 
-    def _delete(self, keys: list[QueueKey]) -> Step:
+    def _delete_progress_of_keys(self, keys: list[QueueKey]) -> Step:
         step = Step(leased=self._were_leased(keys))
         for key in keys:
             self._evict_writer(step, self.accounts[key])
@@ -247,7 +249,7 @@ class Ledger:
         step = Step()
         for key in keys:
             if key in self.accounts:
-                self._emit_record(step, key, self.accounts[key].snapshot())
+                self._emit_record(step, key, self.accounts[key].to_snapshot())
         return step
 
 

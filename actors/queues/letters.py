@@ -10,7 +10,7 @@ from collections.abc import Container
 from logeion.log.steps import Steps
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, new_batch
 from logeion.wire.spans import iter_record_pages, write_record_prefix
-from logeion.wire.varints import get_varint, put_varint
+from logeion.wire.varints import append_zigzag_varint, read_zigzag_varint
 
 from .reasons import Failure
 from .runs import Run
@@ -47,7 +47,7 @@ class Letters:
         self._room = max_bytes - HEADER_SIZE - _RECORD_HEAD
         self._body = bytearray()
 
-    def add(
+    def try_add_dead_letter(
         self, offset: int, run: Run, record: bytes | None = None, omitted: str = "", failure: Failure | None = None
     ) -> bool:
         """Add the letter for this offset of the run. Returns False if it must wait for the next batch."""
@@ -56,7 +56,7 @@ class Letters:
         omitted = TOO_LARGE if record else omitted
         forms += (_NOTHING, omitted, _failure_headers(failure, with_text=False)), (_NOTHING, omitted, {})
         for form in forms:
-            letter = self._encode_letter(offset, run, *form)
+            letter = self._encode_dead_letter(offset, run, *form)
             if len(letter) <= self._room:
                 break
         if self.count and len(self._body) + len(letter) > self._room:
@@ -66,7 +66,9 @@ class Letters:
         self.count += 1
         return True
 
-    def _encode_letter(self, offset: int, run: Run, record: bytes, omitted: str, why: dict[str, object]) -> bytearray:
+    def _encode_dead_letter(
+        self, offset: int, run: Run, record: bytes, omitted: str, why: dict[str, object]
+    ) -> bytearray:
         headers: dict[str, object] = {
             "topic": self._topic,
             "partition": self._partition,
@@ -80,16 +82,16 @@ class Letters:
             headers["omitted"] = omitted
         at = 0
         for _ in ("key", "value"):
-            size, at = get_varint(record, at)
+            size, at = read_zigzag_varint(record, at)
             at += max(size, 0)
-        own, headers_at = get_varint(record, at)
+        own, headers_at = read_zigzag_varint(record, at)
         letter = bytearray(record[:at])
-        put_varint(letter, own + len(headers))
+        append_zigzag_varint(letter, own + len(headers))
         letter += record[headers_at:]
         for name, value in headers.items():
             for text in (f"__dlq.errors.{name}", str(value)):
                 data = text.encode("utf-8", "surrogatepass")
-                put_varint(letter, len(data))
+                append_zigzag_varint(letter, len(data))
                 letter += data
         return letter
 

@@ -69,7 +69,7 @@ class QueueMachine:
                 self.archiving.add(run)
             else:
                 # The clock of the last leader may have been far ahead.
-                due_ms = min(run.due_ms, now_ms + settings.delay_ms(run.count)) if run.count else 0
+                due_ms = min(run.due_ms, now_ms + settings.redelivery_delay_ms(run.count)) if run.count else 0
                 self._make_available(replace(run, due_ms=due_ms, width=run.size), now_ms)
 
     # Questions
@@ -83,7 +83,7 @@ class QueueMachine:
                 start = runs[0].first
         return start
 
-    def has_records(self, readable_end: float) -> bool:
+    def has_acquirable_records(self, readable_end: float) -> bool:
         """Whether an acquisition would get anywhere, if the log can be read below this offset."""
         if self._free_lock_count() <= 0:
             return False
@@ -94,7 +94,7 @@ class QueueMachine:
     def blocking_limit(self, readable_end: float) -> str:
         """The name of the limit that withholds readable records; empty if there is none."""
         first = self.ready.all[0].first if self.ready.all else self.end
-        if first >= readable_end or self.has_records(readable_end):
+        if first >= readable_end or self.has_acquirable_records(readable_end):
             return ""
         if self.settings.limits_by_lock_count and self._free_lock_count() > 0:
             return "the fixed limit on a queue's unfinished records"
@@ -122,7 +122,7 @@ class QueueMachine:
 
     # Acquiring
 
-    def acquire(
+    def acquire_records(
         self, wish: Acquire, lane: Hashable, batch_at: BatchAt, now_ms: int
     ) -> tuple[list[tuple[int, int, int]], list[FileSpan]]:
         """Lock records, the lowest offsets first. Returns each (first, last, delivery count), and the batches."""
@@ -148,7 +148,7 @@ class QueueMachine:
             most = self._redelivery_batch_limit(run)
             if acquisition.runs and (most == 1 or acquisition.throttled != (most is not None)):
                 return
-            if (batch := acquisition.next_batch(batch_at, run.first)) is None:
+            if (batch := acquisition.next_batch_if_fits(batch_at, run.first)) is None:
                 return
             last = min(run.last, batch.last)
             if batch.span is None:
@@ -175,18 +175,18 @@ class QueueMachine:
     def _acquire_new_records(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
         acquisition.records = min(acquisition.records, self._new_record_capacity())
         first = self.end
-        while (batch := acquisition.next_batch(batch_at, self.end)) is not None:
+        while (batch := acquisition.next_batch_if_fits(batch_at, self.end)) is not None:
             if batch.span is not None:
                 self.end = acquisition.reserve_offsets(batch.span, self.end, batch.last) + 1
                 if self.end <= batch.last:
                     break
             else:
-                acquisition.add_new(first, self.end - 1)
+                acquisition.add_undelivered_offsets(first, self.end - 1)
                 self._skip_to(batch.last + 1)
                 first = self.end
-        acquisition.add_new(first, self.end - 1)
+        acquisition.add_undelivered_offsets(first, self.end - 1)
 
-    def return_unsent(self, member: str, ranges: list[tuple[int, int, int]]) -> None:
+    def return_unsent_records(self, member: str, ranges: list[tuple[int, int, int]]) -> None:
         """The member never got these ranges: undo their acquisition."""
         for first, last, count in ranges:
             for run in list(self.locked.iter_range(first, last)):
@@ -195,7 +195,7 @@ class QueueMachine:
 
     # Acknowledging
 
-    def acknowledge(self, message: Acknowledge, now_ms: int) -> None:
+    def apply_acknowledgements(self, message: Acknowledge, now_ms: int) -> None:
         """Apply all acknowledgements. Raises ``KafkaError``, and then changes nothing."""
         check_well_formed(message, may_renew=self.settings.may_renew)
         start = self.start_offset
@@ -212,7 +212,7 @@ class QueueMachine:
             if kind == ACK_RENEW:
                 self._renew_locks(runs, now_ms + self.settings.lock_ms)
             elif kind == ACK_RELEASE:
-                self._release(runs, now_ms)
+                self._redeliver_or_mark_dead(runs, now_ms)
             elif kind == UNSTARTED:
                 self._undo_acquisition(runs)
             elif kind == ACK_REJECT:
@@ -245,9 +245,9 @@ class QueueMachine:
     def release_locks(self, lane: Hashable, member: str | None, now_ms: int) -> None:
         """Release what this member, or any member, has acquired on this lane. The attempts count."""
         for run in [run for run in self.locked.all if run.lane == lane and member in (None, run.member)]:
-            self._release(self.locked.pop_range(run.first, run.last), now_ms)
+            self._redeliver_or_mark_dead(self.locked.pop_range(run.first, run.last), now_ms)
 
-    def skip_markers(self, batch_at: BatchAt) -> None:
+    def skip_transaction_markers(self, batch_at: BatchAt) -> None:
         """Finish the transaction markers and gaps that are next in turn, or they would later count as deleted jobs."""
         while True:
             offset = self.ready.all[0].first if self.ready.all else self.end
@@ -270,7 +270,7 @@ class QueueMachine:
         if now_ms < self.due_ms:
             return
         for run in [run for run in self.locked.all if run.due_ms <= now_ms]:
-            self._release(self.locked.pop_range(run.first, run.last), now_ms)
+            self._redeliver_or_mark_dead(self.locked.pop_range(run.first, run.last), now_ms)
         for run in [run for run in self.delayed.all if run.due_ms <= now_ms]:
             self.delayed.pop_range(run.first, run.last)
             self._make_available(run, now_ms)
@@ -280,7 +280,7 @@ class QueueMachine:
         """The Queue has not run for ``stalled_ms``, so it could read no acknowledgement and no renewal."""
         self.locked.all[:] = [replace(run, due_ms=run.due_ms + stalled_ms) for run in self.locked.all]
 
-    def trim(self, log_start: int) -> int:
+    def advance_log_start(self, log_start: int) -> int:
         """The log has no records below this offset. Returns the number of unfinished offsets that this has cost.
 
         Locked records stay with their workers.
@@ -304,12 +304,12 @@ class QueueMachine:
         for run in runs:
             self.ready.add(Run(run.first, run.last, count=run.count - 1, width=run.width))
 
-    def _release(self, runs: list[Run], now_ms: int) -> None:
+    def _redeliver_or_mark_dead(self, runs: list[Run], now_ms: int) -> None:
         for run in runs:
             if run.count >= self.settings.delivery_limit:
                 self._mark_dead(run, rejected=False)
                 continue
-            delay_ms = self.settings.delay_ms(run.count)
+            delay_ms = self.settings.redelivery_delay_ms(run.count)
             due_ms = now_ms + delay_ms if delay_ms else 0
             released = Run(run.first, run.last, AVAILABLE, run.count, due_ms, width=run.width)
             self._make_available(released, now_ms)
@@ -339,7 +339,7 @@ class QueueMachine:
         changes = self.changes
         for run in runs:
             if self.reasons.by_offset:
-                self.reasons.forget(run)
+                self.reasons.forget_reasons(run)
             follows = changes and (changes[-1].state, changes[-1].last) == (FINISHED, run.first - 1)
             changes.append(StoredRange(changes.pop().first if follows else run.first, run.last, FINISHED))
 
@@ -362,7 +362,7 @@ class _Acquisition:
         self._bytes = wish.max_bytes
         self._looks = BATCHES_MAX
 
-    def next_batch(self, batch_at: BatchAt, offset: int) -> Batch | None:
+    def next_batch_if_fits(self, batch_at: BatchAt, offset: int) -> Batch | None:
         """The batch with this offset, if the acquisition has room for it."""
         self._looks -= 1
         if self.records <= 0 or self._looks < 0 or (batch := batch_at(offset)) is None:
@@ -381,7 +381,7 @@ class _Acquisition:
         self.records -= last - first + 1
         return last
 
-    def add_new(self, first: int, last: int) -> None:
+    def add_undelivered_offsets(self, first: int, last: int) -> None:
         """Take offsets that were never delivered, if there are any."""
         if first <= last:
             self.runs.append(Run(first, last, width=last - first + 1))

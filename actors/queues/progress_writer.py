@@ -19,8 +19,8 @@ from .. import messages as m
 from ..component import Component, handles
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneError, RefusedError
-from ..rules.offsets_topic import partition_of
-from ..rules.queues_topic import QUEUES_TOPIC, store_socket
+from ..rules.offsets_topic import partition_for_group
+from ..rules.queues_topic import QUEUES_TOPIC, queue_store_socket_name
 from ..runtime.companion import CompanionShell
 from .leaders import LeaderLane, Retries, find_leader
 from .machine import QueueMachine
@@ -61,7 +61,7 @@ class ProgressWriter(Component):
         self._under_way = 0
         # Whether at most one request has waited for the last write. The next write then waits for no further request.
         self._alone = True
-        # Each call of ``when_stored``, with the write that it waits for and its deadline.
+        # Each call of ``call_when_stored``, with the write that it waits for and its deadline.
         self._waiting: deque[tuple[int, float, Callable[[bool], None]]] = deque()
         self._alarm = Alarm(shell.loop, self._expire_waiters)
 
@@ -72,14 +72,14 @@ class ProgressWriter(Component):
 
     async def run(self) -> str:
         """Keep a lane to the store. Returns the store's reason once this Queue is fenced."""
-        question = m.FindLeader(topic=QUEUES_TOPIC, number=partition_of(self._group, 2**31))
+        question = m.FindLeader(topic=QUEUES_TOPIC, number=partition_for_group(self._group, 2**31))
         actor = self._shell.spec.actor
         retries = Retries(partial(log.warning, "%s cannot store its progress: %s", actor))
         while True:
             done = self._done
             try:
                 found = await find_leader(self._shell, question)
-                store = await LeaderLane.dial(self._shell, question, found, store_socket, self.on_message)
+                store = await LeaderLane.dial(self._shell, question, found, queue_store_socket_name, self.on_message)
                 try:
                     await self._run_store_session(store)
                 finally:
@@ -113,7 +113,7 @@ class ProgressWriter(Component):
     def _count_locks(self, lane: Lane, request: int, message: m.CountLocks) -> m.LocksCounted:
         return m.LocksCounted(locked=self.machine.locked.size if self.machine is not None else 0)
 
-    def when_stored(self, done: Callable[[bool], None], *, new_write: bool = False) -> None:
+    def call_when_stored(self, done: Callable[[bool], None], *, new_write: bool = False) -> None:
         """Call ``done(True)`` once all changes so far are durable, which may be now; or ``done(False)`` at a deadline.
 
         With ``new_write`` a write must succeed that is sent from now on. The caller calls ``flush`` soon.
@@ -125,7 +125,7 @@ class ProgressWriter(Component):
             return
         deadline = self.loop.time() + STORE_S
         self._waiting.append((self._needed, deadline, done))
-        self._alarm.set(deadline)
+        self._alarm.set_if_earlier(deadline)
         if self._alone and not self._under_way:
             self.flush()
 
@@ -139,9 +139,9 @@ class ProgressWriter(Component):
             self._under_way += 1
             message = m.StoreProgress(progress=machine.pop_changes(whole=self._whole), whole=self._whole)
             self._whole = False
-            store.call(message, partial(self._on_reply, store, self._sent, self.loop.time()))
+            store.call(message, partial(self._on_store_reply, store, self._sent, self.loop.time()))
 
-    def _on_reply(self, store: LeaderLane, number: int, sent_at: float, reply: m.AnyMessage | LaneError) -> None:
+    def _on_store_reply(self, store: LeaderLane, number: int, sent_at: float, reply: m.AnyMessage | LaneError) -> None:
         self._under_way -= 1
         if not isinstance(reply, m.ProgressStored):
             self.obstacle = str(reply)
@@ -158,4 +158,4 @@ class ProgressWriter(Component):
         while self._waiting and self._waiting[0][1] <= now:
             self._waiting.popleft()[2](False)
         if self._waiting:
-            self._alarm.set(self._waiting[0][1])
+            self._alarm.set_if_earlier(self._waiting[0][1])

@@ -35,7 +35,7 @@ class Reasons:
             if len(self.by_offset) < most or offset in self.by_offset:
                 self.by_offset[offset] = failure
 
-    def forget(self, run: Run) -> None:
+    def forget_reasons(self, run: Run) -> None:
         """These records are finished."""
         offsets = range(run.first, run.last + 1)
         # A run of deleted records can be of any length.

@@ -16,7 +16,7 @@ from ..component import handles
 from ..lanes.lane import Lane
 from ..lanes.stream import Frame
 from ..rules.queue_settings import QueueSettings
-from ..rules.queues_topic import store_socket
+from ..rules.queues_topic import queue_store_socket_name
 from ..runtime.cluster.leader_lanes import LeaderLanes
 from ..runtime.cluster.topics import Topics
 from ..runtime.companion import START_S
@@ -50,7 +50,7 @@ class StoreShell(StateLogShell):
 
     def __init__(self, spec: CompanionSpec, system: System) -> None:
         super().__init__(spec, system)
-        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
+        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket_name, self.suspicion)
         self._topics: Topics = Topics(self.system, spec.run_dir, self._on_topics_changed)
         # The bytes of the records from the log's start on, and how many make a checkpoint due.
         self._bytes, self._bytes_max = 0, CHECKPOINT_BYTES
@@ -61,13 +61,13 @@ class StoreShell(StateLogShell):
         spec = self.spec
         end = await self.fence_other_writers(WRITER)
         self.ledger = Ledger(end)
-        await self.replay(end, self._replay_record)
+        await self.replay_log(end, self._replay_record)
         self._topics.start()
-        self.listen(store_socket(spec.topic_id, spec.partition))
+        self.listen(queue_store_socket_name(spec.topic_id, spec.partition))
 
     def _replay_record(self, key: bytes, value: bytes | None) -> None:
         self._bytes += len(key) + len(value or b"")
-        self.ledger.apply(*records.decode(key, value))
+        self.ledger.apply_record(*records.decode(key, value))
 
     # Requests
 
@@ -78,7 +78,7 @@ class StoreShell(StateLogShell):
                 # A held batch refuses no progress: the lane's next write builds on this one. A lane has at most two.
                 assert lane.peer is not None
                 step = self.ledger.store_progress(lane, lane.peer.node, message)
-                self._execute_step(step, at_once=frame.alone)
+                self._apply_ledger_step(step, at_once=frame.alone)
                 self.writer.call_when_committed(partial(lane.reply, request, step.answer))
             elif self.writer.refusal is not None and isinstance(message, NEED_LOG):
                 lane.reply(request, self.writer.refusal)
@@ -94,7 +94,7 @@ class StoreShell(StateLogShell):
     @handles(m.OpenProgress)
     def _on_open_progress(self, lane: Lane, request: int, message: m.OpenProgress) -> None:
         assert lane.peer is not None
-        self._commit_and_reply(lane, request, self.ledger.open_writer(lane, lane.peer, message))
+        self._commit_and_reply(lane, request, self.ledger.open_writer_session(lane, lane.peer, message))
 
     @handles(m.ResetQueues)
     def _on_reset_queues(self, lane: Lane, request: int, message: m.ResetQueues) -> None:
@@ -105,7 +105,7 @@ class StoreShell(StateLogShell):
         self._commit_and_reply(lane, request, self.ledger.delete_progress(message))
 
     def _commit_and_reply(self, lane: Lane, request: int, step: Step) -> None:
-        self._execute_step(step)
+        self._apply_ledger_step(step)
         self._forget_deleted_topics()
         reply = partial(lane.reply, request, step.answer)
         self.writer.call_when_committed(
@@ -118,29 +118,31 @@ class StoreShell(StateLogShell):
 
     def _forget_deleted_topics(self) -> None:
         if self._topics.known.is_set():
-            self._execute_step(self.ledger.forget_deleted_topics(self._topics.image.topics, self._topics.applied))
+            self._apply_ledger_step(
+                self.ledger.forget_deleted_topics(self._topics.image.topics, self._topics.applied_offset)
+            )
 
-    def _execute_step(self, step: Step, *, at_once: bool = False) -> None:
+    def _apply_ledger_step(self, step: Step, *, at_once: bool = False) -> None:
         for key, value in step.records:
             record = records.encode(key, value)
             self._bytes += len(record.key or b"") + len(record.value or b"")
-            self.writer.write([record], at_once=at_once)
+            self.writer.append_records([record], at_once=at_once)
         for lane in step.dismissed:
             cast("Lane", lane).close("the progress has another writer, or was reset")
         if self._bytes > self._bytes_max and not self._checkpointing:
             self._checkpointing = True
-            self.spawn(self._checkpoint())
+            self.spawn(self._write_checkpoint())
 
     async def _wait_committed(self) -> None:
         self.writer.call_when_committed((committed := asyncio.Event()).set)
         await committed.wait()
 
-    async def _checkpoint(self) -> None:
+    async def _write_checkpoint(self) -> None:
         before = await self._partition.request(m.Watch(epoch=self.spec.epoch, offset=-1), timeout_s=START_S)
         assert isinstance(before, m.Advanced)
         self._bytes, keys = 0, list(self.ledger.accounts)
         for at in range(0, len(keys), STEP_KEYS):
-            self._execute_step(self.ledger.rewrite_snapshots(keys[at : at + STEP_KEYS]))
+            self._apply_ledger_step(self.ledger.rewrite_snapshots(keys[at : at + STEP_KEYS]))
             await self._wait_committed()
         self._bytes_max = self._bytes + max(CHECKPOINT_BYTES, 2 * self._bytes)
         # A key that was deleted before this checkpoint has no snapshot in it. That deletion must be durable too.
@@ -183,7 +185,7 @@ class StoreShell(StateLogShell):
             answer.set_result(None)
         else:
             watch = m.Watch(epoch=state.leader_epoch, offset=-1)
-            self._leaders.call(self._topics.image, state, watch, answer.set_result, DESCRIBE_S)
+            self._leaders.call_leader(self._topics.image, state, watch, answer.set_result, DESCRIBE_S)
         return answer
 
     def _request_lock_count(self, account: Account) -> asyncio.Future[object]:
@@ -200,7 +202,9 @@ class StoreShell(StateLogShell):
         state, locks = (answer.result() if answer.done() else None for answer in answers)
         account, log = self.ledger.accounts[key], None
         if isinstance(state, m.Advanced):
-            committed = QueueSettings.from_configs(self._topics.image.configs_of("group", key.group)).read_committed
+            committed = QueueSettings.from_configs(
+                self._topics.image.config_overrides("group", key.group)
+            ).is_read_committed
             log = state.log_start, state.last_stable if committed else state.high_watermark
         locked = locks.locked if isinstance(locks, m.LocksCounted) else None
         entry = account.describe_queue(key, log, locked, self.system.unskewed_now_ms())

@@ -12,7 +12,7 @@ from .. import messages as m
 from ..component import handles
 from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
-from ..lanes.tls import registry_context
+from ..lanes.tls import registry_ssl_context
 from ..node.http.server import HttpPort
 from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.cluster.permissions import EVERYTHING, Permissions
@@ -45,14 +45,14 @@ class RegistryShell(Shell):
         """Bind the port, and serve once the users, the ACLs and the leader of ``_schemas`` are known."""
         spec, config = self.spec, self.config
         assert config.registry.port is not None
-        tls = registry_context(config) if config.registry_cert_file() else None
-        self._port = HttpPort(config.registry_bind(), config.registry.port, tls, "registry.port")
+        tls = registry_ssl_context(config) if config.registry_cert_file() else None
+        self._port = HttpPort(config.registry_bind_addresses(), config.registry.port, tls, "registry.port")
         cluster = self._cluster = ClusterView(spec.node, config, Path(spec.data_dir), self.loop, self.system)
         self.checkers: Checkers = Checkers(self.loop, f"{spec.process_title} checker")
         self.registry: Registry = Registry(Replica(cluster), self.checkers)
         self._validation = Validation(self.registry.replica, f"{spec.process_title} record checker")
         self._metadata = cluster.follow_metadata(spec.run_dir, lambda _: self.registry.replica.on_metadata_changed())
-        while not await cluster.confirmation.catch_up():
+        while not await cluster.confirmation.catch_up_metadata():
             log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
         self.listen(m.REGISTRY)
         await self._port.start_serving(rest.Rest(config, self.registry, Logins(cluster)), rest.RestConnection)

@@ -14,7 +14,7 @@ import msgspec
 
 from logeion.schemas import FORMATS, SchemaError
 from logeion.schemas.errors import shorten_text
-from logeion.schemas.limits import REFERENCES_MAX, check_size, exceeds_depth
+from logeion.schemas.limits import REFERENCES_MAX, check_schema_size, exceeds_depth
 from logeion.wire.acls import Operation
 
 from ..runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Permissions
@@ -100,7 +100,7 @@ class Call:
         """The body with a schema. The client must be allowed to read what the schema refers to."""
         fields = self.parse_json(SchemaFields, Code.BAD_SCHEMA)
         try:
-            check_size(fields.schema)
+            check_schema_size(fields.schema)
         except SchemaError as error:
             raise RegistryError(Code.TOO_LARGE, str(error)) from None
         if exceeds_depth([fields.metadata, fields.rule_set], EXTRAS_DEPTH_MAX + 1):
@@ -125,31 +125,31 @@ class Call:
 
     def may_read_subject(self, subject: str) -> bool:
         """Whether the client may read this subject."""
-        return may_read(self.rights, subject)
+        return permits_reading_subject(self.rights, subject)
 
     def require_permission(self, operation: Operation, subject: str | None) -> None:
         """Check the right on the subject; for None on the cluster."""
         if subject is None:
             denial, what = self.rights.authorization_error(operation, CLUSTER), ""
         else:
-            denial = self.rights.authorization_error(operation, TOPIC, topic_of(subject))
-            what = f": subject '{shorten_text(subject)}' has the ACLs of topic '{shorten_text(topic_of(subject))}'"
+            denial = self.rights.authorization_error(operation, TOPIC, topic_for_subject(subject))
+            what = f": subject '{shorten_text(subject)}' has the ACLs of topic '{shorten_text(topic_for_subject(subject))}'"
         if denial is not None:
             raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
 
 
-def may_read(rights: Permissions, subject: str) -> bool:
+def permits_reading_subject(rights: Permissions, subject: str) -> bool:
     """Whether these rights let a client read the subject."""
-    return rights.access is None or rights.allows(DESCRIBE, TOPIC, topic_of(subject))
+    return rights.access is None or rights.allows(DESCRIBE, TOPIC, topic_for_subject(subject))
 
 
-def topic_of(subject: str) -> str:
+def topic_for_subject(subject: str) -> str:
     """The name under which the ACLs know this subject."""
     topic, _, part = subject.rpartition("-")
     return topic if topic and part in ("key", "value") else subject
 
 
-def check_subject(subject: str) -> None:
+def validate_subject_name(subject: str) -> None:
     """Refuse a name that no new record may have."""
     if subject.startswith(CONTEXT):
         raise RegistryError(Code.BAD_SUBJECT, "this registry has only the default context: leave out the context")

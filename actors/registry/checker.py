@@ -27,7 +27,7 @@ def encode_frame(item: object) -> bytes:
     return len(data).to_bytes(4) + data
 
 
-def serve(title: str) -> None:
+def serve_jobs(title: str) -> None:
     host.set_process_title(title)
     os.nice(NICE)
     # A lower limit may be in force already.
@@ -52,4 +52,4 @@ if __name__ == "__main__":
     # The registry may end in the middle of a frame. Then this process has nothing to report.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     with contextlib.suppress(ConnectionError, EOFError, pickle.UnpicklingError):
-        serve(sys.argv[1])
+        serve_jobs(sys.argv[1])

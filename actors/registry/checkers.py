@@ -59,9 +59,9 @@ class _Checker:
     async def run_job(self, job: object) -> object:
         """Raises ``ConnectionError`` if the process ends."""
         await asyncio.get_running_loop().sock_sendall(self._socket, checker.encode_frame(job))
-        return pickle.loads(await self._read(int.from_bytes(await self._read(4))))
+        return pickle.loads(await self._read_exactly(int.from_bytes(await self._read_exactly(4))))
 
-    async def _read(self, size: int) -> bytearray:
+    async def _read_exactly(self, size: int) -> bytearray:
         data = bytearray()
         while len(data) < size:
             more = await asyncio.get_running_loop().sock_recv(self._socket, min(size - len(data), 1 << 20))
@@ -86,7 +86,7 @@ class Checkers(Component):
         self._turns = asyncio.Semaphore(CHECKERS)
         self._idle: list[_Checker] = []
 
-    async def run(self, job: Job[T_co]) -> T_co:
+    async def run_job(self, job: Job[T_co]) -> T_co:
         """The job's result. Raises ``RegistryError``."""
         try:
             async with asyncio.timeout(JOB_S), self._turns:

@@ -9,7 +9,7 @@ from logeion.schemas.framing import Framed, parse_wire_format
 
 from .. import messages as m
 from ..runtime.cluster.permissions import Permissions
-from .calls import may_read
+from .calls import permits_reading_subject
 from .checkers import Checkers
 from .errors import Code, RegistryError
 from .jobs import Decode, Encode, Lay
@@ -26,15 +26,15 @@ def list_subjects(store: Store, question: m.ListSubjects, rights: Permissions) -
         name
         for name, versions in store.subjects.items()
         if question.match in name
-        and may_read(rights, name)
+        and permits_reading_subject(rights, name)
         and not all(version.deleted for version in versions.values())
     )
     rows = []
     for name in names[question.skip : question.skip + question.limit]:
-        versions = store.versions(name)
+        versions = store.list_versions(name)
         latest = versions[-1]
         facts = {"type": latest.content.type, "version": latest.number, "id": latest.id}
-        rows.append({"subject": name, "versions": len(versions), "level": store.config(name)[LEVEL], **facts})
+        rows.append({"subject": name, "versions": len(versions), "level": store.effective_config(name)[LEVEL], **facts})
     return {"total": len(names), "rows": rows}
 
 
@@ -42,19 +42,19 @@ async def describe_subject(store: Store, checkers: Checkers, question: m.ShowSub
     """One version in lines, and its difference from another version: by default the one before it."""
     name = question.subject
     # A record may name a version that is soft-deleted.
-    version = store.version(name, question.version or LATEST, deleted=bool(question.version))
-    numbers = sorted({version.number, *(each.number for each in store.versions(name))})
+    version = store.require_version(name, question.version or LATEST, deleted=bool(question.version))
+    numbers = sorted({version.number, *(each.number for each in store.list_versions(name))})
     against = question.against or max((number for number in numbers if number < version.number), default=0)
-    old = store.version(name, against, deleted=True).content if against else None
+    old = store.require_version(name, against, deleted=True).content if against else None
     content = version.content
-    lines, difference = await checkers.run(Lay((content.type, content.text), (old.type, old.text) if old else None))
+    lines, difference = await checkers.run_job(Lay((content.type, content.text), (old.type, old.text) if old else None))
     return {
         "version": version.number,
         "against": against,
         "versions": numbers,
         "id": version.id,
         "type": content.type,
-        "level": store.config(name)[LEVEL],
+        "level": store.effective_config(name)[LEVEL],
         "references": content.references,
         "lines": lines,
         "difference": difference,
@@ -65,7 +65,7 @@ async def handle_page_request(
     store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject, rights: Permissions
 ) -> m.RegistryAnswered:
     """The JSON for a page of the console, or the reason why there is none."""
-    if isinstance(question, m.ShowSubject) and not may_read(rights, question.subject):
+    if isinstance(question, m.ShowSubject) and not permits_reading_subject(rights, question.subject):
         return m.RegistryAnswered(status=403, body=f"{rights.principal} may not describe this subject's topic".encode())
     try:
         page = (
@@ -74,7 +74,7 @@ async def handle_page_request(
             else await describe_subject(store, checkers, question)
         )
     except RegistryError as error:
-        return m.RegistryAnswered(status=error.status, body=str(error).encode())
+        return m.RegistryAnswered(status=error.http_status, body=str(error).encode())
     return m.RegistryAnswered(status=200, body=msgspec.json.encode(page))
 
 
@@ -95,7 +95,11 @@ async def decode_keys_and_values(
     parts = {}
     for schema_id, frames in list(by_schema.items())[: None if question.contains else SCHEMAS_MAX]:
         # The schema may also have been deleted during an earlier job.
-        if not (versions := [each for each in store.versions_by_identity(schema_id) if may_read(rights, each.subject)]):
+        if not (
+            versions := [
+                each for each in store.versions_by_identity(schema_id) if permits_reading_subject(rights, each.subject)
+            ]
+        ):
             continue
         version = next(
             (each for each in versions if not each.deleted and each.subject in question.subjects), versions[0]
@@ -103,7 +107,7 @@ async def decode_keys_and_values(
         try:
             sources, framed_parts = store.collect_schema_sources(version.content), list(frames.values())
             job = Decode(sources, framed_parts, question.cut, question.field, question.equals, question.contains)
-            results = await checkers.run(job)
+            results = await checkers.run_job(job)
         except RegistryError as error:
             if question.field or question.contains:
                 raise  # an empty text would say that the field or text is missing
@@ -115,19 +119,19 @@ async def decode_keys_and_values(
 
 async def encode_key_or_value(registry: Registry, question: m.EncodePart, rights: Permissions) -> m.PartEncoded:
     """The right comes first, so that a refusal does not tell whether the subject exists."""
-    if not may_read(rights, question.subject):
+    if not permits_reading_subject(rights, question.subject):
         return m.PartEncoded(status=403, problem=f"{rights.principal} may not describe this subject's topic")
 
     async def make_encode_job(store: Store) -> Encode | None:
         # No error, so that the node's copy answers while there is no writer: most topics have no schema.
-        if not store.versions(question.subject):
+        if not store.list_versions(question.subject):
             return None
-        version = store.version(question.subject, LATEST)
+        version = store.require_version(question.subject, LATEST)
         return Encode(store.collect_schema_sources(version.content), version.id, question.text, question.message)
 
     try:
-        if (encode := await registry.replica.read(make_encode_job)) is None:
+        if (encode := await registry.replica.query_latest_store(make_encode_job)) is None:
             return m.PartEncoded(status=404, problem="there is no such subject")
-        return m.PartEncoded(status=200, data=await registry.checkers.run(encode))
+        return m.PartEncoded(status=200, data=await registry.checkers.run_job(encode))
     except RegistryError as error:
-        return m.PartEncoded(status=400 if error.status < 500 else 503, problem=str(error))
+        return m.PartEncoded(status=400 if error.http_status < 500 else 503, problem=str(error))

@@ -88,7 +88,7 @@ class RegistryError(LogeionError):
         self.verbatim = verbatim
 
     @property
-    def status(self) -> int:
+    def http_status(self) -> int:
         return int(str(self.code.value)[:3])
 
     def format_message(self, names: Mapping[str, str]) -> str:
@@ -98,6 +98,6 @@ class RegistryError(LogeionError):
         identity = shorten_text(names.get("id") or names.get("guid", ""))
         subject, version = shorten_text(names.get("subject", ""), 1_000), shorten_text(names.get("version", ""))
         phrase = _PHRASES[self.code].format(subject=subject, version=version, identity=identity and f"{identity} ")
-        if self.status == 404:  # these phrases say all, and tests compare them in full
+        if self.http_status == 404:  # these phrases say all, and tests compare them in full
             return phrase
         return f"{phrase} ({self})" if phrase.endswith(".") else f"{phrase}: {self}"

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from logeion.console.contains import has_text
-from logeion.console.fields import has_field
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, find_incompatibilities, parse
+from logeion.console.fields import json_field_matches
+from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, find_incompatibilities, parse_schema
 from logeion.schemas.framing import Framed
-from logeion.schemas.json_input import json_encoder
-from logeion.schemas.limits import check_size
+from logeion.schemas.json_input import make_json_to_wire_encoder
+from logeion.schemas.limits import check_schema_size
 from logeion.schemas.showing import diff_lines, format_schema_lines
 
 from ..messages import SchemaSource
@@ -50,7 +50,7 @@ class _Parsed:
         rest = (source.type, *references.items())
         schema = self._known.get((source.text, stored, rest))
         if schema is None:
-            schema = parse(source.type, source.text, references, stored=stored)
+            schema = parse_schema(source.type, source.text, references, stored=stored)
             self._known[source.text, stored, rest] = self._known[schema.text, True, rest] = schema
             self._size += len(source.text) + len(schema.text)
         return schema
@@ -67,7 +67,7 @@ class Fingerprint(NamedTuple):
     accepts: tuple[bytes, ...]
 
 
-def digest(text: str) -> bytes:
+def sha256_digest(text: str) -> bytes:
     return hashlib.sha256(text.encode()).digest()
 
 
@@ -96,9 +96,9 @@ class Print:
             schema, flaw = parsed.get_or_parse(self.sources), str(error)
         if self.client_normalizes and not schema.is_descriptor:
             schema = schema.with_maps_last()
-        check_size(schema.text)
+        check_schema_size(schema.text)
         fingerprint = Fingerprint(
-            *(tuple(set(map(digest, texts))) for texts in schema.equivalent_texts(self.normalize))
+            *(tuple(set(map(sha256_digest, texts))) for texts in schema.equivalent_texts(self.normalize))
         )
         return Printed(schema.normalized_text() if self.normalize else schema.text, fingerprint, flaw)
 
@@ -162,9 +162,9 @@ class Decode:
         schema, results = parsed.get_or_parse(self.sources), []
         for framed in self.frames:
             try:
-                payload, indexes = framed.payload_and_indexes(schema.format, schema.index_paths)
+                payload, indexes = framed.payload_and_indexes(schema.format, schema.message_index_paths)
                 text = json.dumps(schema.decode(payload, indexes), ensure_ascii=False)
-                if self.field and not has_field(text.encode(errors="replace"), self.field, self.equals):
+                if self.field and not json_field_matches(text.encode(errors="replace"), self.field, self.equals):
                     text = ""
                 if self.contains and not has_text(text.encode(errors="backslashreplace"), self.contains):
                     text = ""
@@ -190,7 +190,7 @@ class Encode:
             raise SchemaError(f"only Protobuf has messages, and this schema is {schema.format}")
         indexes = cast("ProtobufSchema", schema).message_indexes_of(self.message) if self.message else (0,)
         try:
-            data = json_encoder(schema, self.schema_id, indexes)(self.text.encode())
+            data = make_json_to_wire_encoder(schema, self.schema_id, indexes)(self.text.encode())
         except ValueError as error:
             raise SchemaError(str(error)) from None
         if len(data or b"") > ENCODED_MAX:

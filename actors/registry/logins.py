@@ -32,12 +32,12 @@ class Logins:
         self._cluster = cluster
         self._identities = Identities(config)
         self._log_limit = LogLimit(cluster.loop.time)
-        with_sasl = [listener for listener in config.listeners.all() if listener.uses_sasl]
+        with_sasl = [listener for listener in config.listeners.all_listeners() if listener.uses_sasl]
         offered = {mechanism for listener in with_sasl for mechanism in self._identities.sasl_mechanisms(listener)}
         self._schemes = sorted({"Bearer" if mechanism == OAUTHBEARER else "Basic" for mechanism in offered})
 
     @property
-    def challenge(self) -> str:
+    def www_authenticate_header(self) -> str:
         """The header WWW-Authenticate."""
         return ", ".join(f'{scheme} realm="logeion"' for scheme in self._schemes)
 
@@ -65,7 +65,7 @@ class Logins:
             return await self._verify_basic_auth(secret)
         if scheme == "Bearer" and identities.tokens is not None:
             return (await identities.tokens.validate_token(secret.strip(), identities.first_thread)).user
-        if certificate is None or not self._cluster.config.listeners.name_users_by_certificate:
+        if certificate is None or not self._cluster.config.listeners.any_takes_user_from_cert:
             return ""
         try:
             subject = await self._cluster.loop.run_in_executor(

@@ -66,19 +66,19 @@ class Content(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
 
     def guid(self) -> str:
         """The GUID that Confluent's registry gives. Contents that differ only in metadata or rules may share it."""
-        return self.guid_with(
+        return self.guid_with_extras(
             encode_extras_for_hash(*(msgspec.json.decode(part or b"null") for part in self.metadata_and_rules))
         )
 
     def legacy_guid(self) -> str:
         """The GUID that earlier releases gave."""
-        return self.guid_with(self.metadata + self.rules)
+        return self.guid_with_extras(self.metadata + self.rules)
 
     @property
     def metadata_and_rules(self) -> tuple[bytes, bytes]:
         return self.metadata, self.rules
 
-    def guid_with(self, extras: bytes) -> str:
+    def guid_with_extras(self, extras: bytes) -> str:
         digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
         for reference in self.references:
             digest.update(reference.name.encode() + reference.subject.encode())
@@ -139,7 +139,7 @@ class Version(msgspec.Struct, eq=False, gc=False):
         return f"version {self.number} of subject {self.subject!r}"
 
     @property
-    def size(self) -> int:
+    def memory_bytes(self) -> int:
         """About the bytes of memory that this version takes."""
         content = self.content
         references = sum(

@@ -17,7 +17,7 @@ from ..gateway.core.requests import Deadline
 from . import changes, machine
 from .checkers import Checkers
 from .errors import Code, RegistryError
-from .jobs import Compare, Fingerprint, Print, Serialize, digest
+from .jobs import Compare, Fingerprint, Print, Serialize, sha256_digest
 from .records import AVRO, Content, Version
 from .replica import Replica
 from .store import LATEST, LEVEL, NORMALIZE, POLICY, READWRITE, VALIDATE, Store
@@ -69,7 +69,7 @@ class Registry:
         versions = store.require_versions(subject, deleted=deleted)
         content = _resolve_latest_references(store, asked.content)
         has_entries = content.type == "PROTOBUF" and "map_entry" in content.text
-        exact = store.find(subject, content, deleted=deleted)
+        exact = store.find_version_by_content(subject, content, deleted=deleted)
         if exact is not None and not (has_entries and asked.normalize):
             return exact
         alike = [
@@ -82,13 +82,15 @@ class Registry:
         if alike:
             deadline, normalize = Deadline(CHECKS_S), _should_normalize(store, subject, asked.normalize)
             job = Print(store.collect_schema_sources(content), normalize, asked.normalize)
-            wanted = await self._fingerprint(hashlib.sha256(msgspec.msgpack.encode(job)).digest(), lambda: job)
+            wanted = await self._get_or_compute_fingerprint(
+                hashlib.sha256(msgspec.msgpack.encode(job)).digest(), lambda: job
+            )
             # A version that this registry has printed is found early, and without a checker for the other versions.
             alike.sort(
                 key=lambda version: (
                     version.deleted,
                     version.content.metadata_and_rules != content.metadata_and_rules,
-                    digest(version.content.text) not in wanted.seeks,
+                    sha256_digest(version.content.text) not in wanted.seeks,
                 )
             )
             # Only the latest version is added anew. A copy of an older one would be refused, or become the latest.
@@ -98,7 +100,7 @@ class Registry:
                     _check_deadline(deadline)
                     if set(digests).intersection(await self._version_digests(store, version, normalize)):
                         if among is kept:
-                            self._warn_of_positions(version)
+                            self._warn_of_ambiguous_message_indexes(version)
                         return version
         message = f"no version of subject {subject!r} has this schema"
         if has_entries:
@@ -106,7 +108,7 @@ class Registry:
             raise RegistryError(Code.NO_SCHEMA, f"Schema not found: {message}, {hint}", verbatim=True)
         raise RegistryError(Code.NO_SCHEMA, message)
 
-    def _warn_of_positions(self, version: Version) -> None:
+    def _warn_of_ambiguous_message_indexes(self, version: Version) -> None:
         if version.id not in self._warned:
             self._warned.add(version.id)
             log.warning(
@@ -118,7 +120,7 @@ class Registry:
     async def _version_digests(self, store: Store, version: Version, normalize: bool) -> tuple[bytes, ...]:
         key = version.id, version.guid, normalize
         try:
-            found = await self._fingerprint(
+            found = await self._get_or_compute_fingerprint(
                 key, lambda: Print(store.collect_schema_sources(version.content), normalize, stored=True)
             )
         except RegistryError as error:
@@ -128,9 +130,9 @@ class Registry:
             return ()
         return found.offers
 
-    async def _fingerprint(self, key: Hashable, job: Callable[[], Print]) -> Fingerprint:
+    async def _get_or_compute_fingerprint(self, key: Hashable, job: Callable[[], Print]) -> Fingerprint:
         if key not in self._fingerprints:
-            printed = await self.checkers.run(job())
+            printed = await self.checkers.run_job(job())
             if len(self._fingerprints) >= FINGERPRINTS_MAX:
                 self._fingerprints.clear()
             self._fingerprints[key] = printed.fingerprint
@@ -142,7 +144,7 @@ class Registry:
             return version.content.text
         text = self._serialized.get((version.id, version.guid))
         if text is None:
-            text = await self.checkers.run(Serialize(store.collect_schema_sources(version.content)))
+            text = await self.checkers.run_job(Serialize(store.collect_schema_sources(version.content)))
             if self._serialized_size > SERIALIZED_SIZE_MAX:
                 self._serialized, self._serialized_size = {}, 0
             self._serialized[version.id, version.guid] = text
@@ -155,7 +157,10 @@ class Registry:
         self, store: Store, subject: str, content: Content, versions: list[Version]
     ) -> list[str]:
         """Why this content may not follow these versions, by the subject's level. The newest version is the first."""
-        content, config = await self._canonicalize_content(store, subject, content, False), store.config(subject)
+        content, config = (
+            await self._canonicalize_content(store, subject, content, False),
+            store.effective_config(subject),
+        )
         return await self._find_incompatibilities(store, config, content, versions, Deadline(CHECKS_S))
 
     async def _canonicalize_content(
@@ -165,8 +170,10 @@ class Registry:
             _resolve_latest_references(store, content),
             _should_normalize(store, subject, client_normalizes),
         )
-        printed = await self.checkers.run(Print(store.collect_schema_sources(content), normalize, client_normalizes))
-        if printed.flaw and not (content.type == AVRO and store.config(subject).get(VALIDATE) is False):
+        printed = await self.checkers.run_job(
+            Print(store.collect_schema_sources(content), normalize, client_normalizes)
+        )
+        if printed.flaw and not (content.type == AVRO and store.effective_config(subject).get(VALIDATE) is False):
             raise RegistryError(Code.BAD_SCHEMA, printed.flaw)
         if not normalize:
             return replace(content, text=printed.text)
@@ -181,7 +188,7 @@ class Registry:
         )
         for version in versions:
             _check_deadline(deadline)
-            if reasons := await self.checkers.run(
+            if reasons := await self.checkers.run_job(
                 compare(version.number, store.collect_schema_sources(version.content))
             ):
                 return reasons
@@ -189,11 +196,13 @@ class Registry:
 
     # Registering
 
-    async def register(self, subject: str, asked: Asked, number: int) -> Version:
+    async def register_schema(self, subject: str, asked: Asked, number: int) -> Version:
         """The subject's version with this content, which is added if there is none. ``number`` is 0, or the next."""
         try:
-            return await self.replica.read(
-                lambda store: self.find_version(store, subject, asked, may_add=store.mode(subject) == READWRITE)
+            return await self.replica.query_latest_store(
+                lambda store: self.find_version(
+                    store, subject, asked, may_add=store.effective_mode(subject) == READWRITE
+                )
             )
         except RegistryError as error:
             if error.code not in (Code.NO_SUBJECT, Code.NO_SCHEMA):
@@ -209,16 +218,16 @@ class Registry:
                 except RegistryError as refusal:
                     if refusal.code != Code.OUTDATED:
                         raise
-                await self.replica.refresh()
+                await self.replica.catch_up_with_writer()
 
     async def _add_version(self, subject: str, asked: Asked, number: int, deadline: Deadline) -> Version:
         store = self.replica.store
         inherited = machine.inherited_metadata_and_rules(store, subject)
         metadata, rules = asked.effective_metadata_and_rules(*inherited)
         content = replace(asked.content, metadata=metadata, rules=rules)
-        if (known := store.find(subject, content)) is not None:
+        if (known := store.find_version_by_content(subject, content)) is not None:
             return known
-        basis, config = machine.compatibility_basis(store, subject, content), store.config(subject)
+        basis, config = machine.compatibility_check_inputs(store, subject, content), store.effective_config(subject)
         if reasons := await self._find_incompatibilities(
             store, config, content, machine.versions_to_check(store, subject), deadline
         ):
@@ -233,7 +242,7 @@ class Registry:
 
 
 def _should_normalize(store: Store, subject: str, asked: bool) -> bool:
-    return asked or store.config(subject).get(NORMALIZE) is True
+    return asked or store.effective_config(subject).get(NORMALIZE) is True
 
 
 def _resolve_latest_references(store: Store, content: Content) -> Content:

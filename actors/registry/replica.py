@@ -75,7 +75,7 @@ class Replica(Component):
         topic = self._cluster.image.topic(SCHEMAS_TOPIC)
         state = topic and self._cluster.image.partition(topic.topic_id, 0)
         route = Route(state.topic_id, state.partition, state.leader, state.leader_epoch) if state else None
-        was, self._mirror = self._mirror, self._cluster.image.topic_config(SCHEMAS_TOPIC, MARK)
+        was, self._mirror = self._mirror, self._cluster.image.topic_config_value(SCHEMAS_TOPIC, MARK)
         if route == self._route and was == self._mirror:
             return
         if self._route is not None and (route is None or route.topic_id != self._route.topic_id):
@@ -137,7 +137,7 @@ class Replica(Component):
         A node that is cut off may follow a writer that was replaced. So the quorum confirms the metadata first.
         """
         cluster = self._cluster
-        if not await cluster.confirmation.confirm(deadline.remaining_s, began=cluster.loop.time()):
+        if not await cluster.confirmation.wait_for_confirmation(deadline.remaining_s, began=cluster.loop.time()):
             raise _no_writer_error("the metadata quorum has no leader")
         # A loop, because the session may have ended again before this task goes on.
         while self._route is not None and self._session is None:
@@ -149,7 +149,7 @@ class Replica(Component):
 
     # Reading
 
-    async def refresh(self, timeout_s: float = WRITER_S) -> None:
+    async def catch_up_with_writer(self, timeout_s: float = WRITER_S) -> None:
         """Wait until ``store`` has every change that any node has answered so far. Raises ``RegistryError``."""
         deadline = Deadline(timeout_s)
         while (session := await self._wait_for_session(deadline)) is not None:
@@ -161,33 +161,33 @@ class Replica(Component):
             await self._wait_before_retry(deadline, f"the writer on node {session.route.leader} does not answer")
         self._missed = False
 
-    async def read(self, look_up: Callable[[Store], Awaitable[T]]) -> T:
+    async def query_latest_store(self, look_up: Callable[[Store], Awaitable[T]]) -> T:
         """The result of this look-up in the newest store.
 
         Without a writer the copy answers, unless the look-up raises ``RegistryError``: only the writer can confirm that
         something does not exist.
         """
-        if not await self._is_fresh():
+        if not await self._try_catch_up():
             if self._is_whole:
                 with contextlib.suppress(RegistryError):
                     return await look_up(self.store)
-            await self.refresh()
+            await self.catch_up_with_writer()
         return await look_up(self.store)
 
-    async def _is_fresh(self) -> bool:
+    async def _try_catch_up(self) -> bool:
         if not self._missed:
             with contextlib.suppress(RegistryError):
-                await self.refresh(FRESH_S)
+                await self.catch_up_with_writer(FRESH_S)
                 return True
         self._missed = True
         if self._search is None or self._search.done():
-            self._search = self.spawn(self._find_writer())
+            self._search = self.spawn(self._retry_until_caught_up())
         return False
 
-    async def _find_writer(self) -> None:
+    async def _retry_until_caught_up(self) -> None:
         while self._missed:
             with contextlib.suppress(RegistryError):
-                await self.refresh()
+                await self.catch_up_with_writer()
 
     # Writing
 
@@ -199,7 +199,7 @@ class Replica(Component):
             if session is None:
                 # A change that would be refused must not create the topic.
                 decide_change(Store(), change, self._cluster.config.registry.max_size)
-                await self._create_topic(deadline)
+                await self._create_schemas_topic(deadline)
                 continue
             try:
                 reply = await session.submit_change(data)
@@ -220,7 +220,7 @@ class Replica(Component):
             raise _no_writer_error(cause)
         await asyncio.sleep(AGAIN_S)
 
-    async def _create_topic(self, deadline: Deadline) -> None:
+    async def _create_schemas_topic(self, deadline: Deadline) -> None:
         """Only the first change creates the topic. Until then a backup or another registry's log can take the name."""
         wanted = m.TopicToCreate(name=SCHEMAS_TOPIC, partitions=1, replication_factor=-1, configs=CONFIGS)
         try:

@@ -48,8 +48,8 @@ class Rest:
     def __init__(self, config: Config, registry: Registry, logins: Logins) -> None:
         self._registry, self._logins = registry, logins
         # A page in a browser on this host could reach a registry without logins, under the page's own DNS name.
-        local = all(map(is_loopback, config.registry_bind())) and not config.registry_needs_login()
-        advertised = [config.registry.advertise, *(listener.advertise for listener in config.listeners.all())]
+        local = all(map(is_loopback, config.registry_bind_addresses())) and not config.registry_needs_login()
+        advertised = [config.registry.advertise, *(listener.advertise for listener in config.listeners.all_listeners())]
         self._guard = (
             Guard(hosts=frozenset(map(parse_host_header, filter(None, advertised + config.http.hosts))))
             if local
@@ -60,9 +60,9 @@ class Rest:
         headers = [(b"content-type", CONTENT_TYPE), (b"x-content-type-options", b"nosniff")]
         call = Call(dict(parse_qsl(scope["query_string"].decode("latin-1"))))
         status, answer = await _status_and_body(call, self._handle_request(call, scope, receive))
-        if status == 401 and self._logins.challenge:
-            headers.append((b"www-authenticate", self._logins.challenge.encode()))
-        parts = _encode_chunks(answer)
+        if status == 401 and self._logins.www_authenticate_header:
+            headers.append((b"www-authenticate", self._logins.www_authenticate_header.encode()))
+        parts = _encode_response_chunks(answer)
         part, following = next(parts), next(parts, None)
         if following is None:
             headers.append((b"content-length", b"%d" % len(part)))
@@ -93,7 +93,7 @@ async def _status_and_body(call: Call, answer: Awaitable[object]) -> tuple[int, 
     try:
         return 200, await answer
     except RegistryError as error:
-        return error.status, {"error_code": error.code.value, "message": error.format_message(call.names)}
+        return error.http_status, {"error_code": error.code.value, "message": error.format_message(call.names)}
 
 
 async def _read_body(headers: Mapping[str, str], receive: Receive) -> bytes:
@@ -117,7 +117,7 @@ async def _read_body(headers: Mapping[str, str], receive: Receive) -> bytes:
     return bytes(body)
 
 
-def _encode_chunks(answer: object) -> Iterator[bytes]:
+def _encode_response_chunks(answer: object) -> Iterator[bytes]:
     """The answer's bytes. A list of schemas may be very long, and is never whole in memory."""
     if isinstance(answer, Bare):
         yield answer.text.encode()

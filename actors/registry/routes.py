@@ -15,7 +15,7 @@ from logeion.wire.acls import Operation
 
 from ..runtime.cluster.permissions import ALTER_CONFIGS, DELETE, DESCRIBE, WRITE
 from . import changes, machine
-from .calls import DEFAULT_CONTEXT, Call, check_subject
+from .calls import DEFAULT_CONTEXT, Call, validate_subject_name
 from .errors import Code, RegistryError
 from .records import ID_MAX, Content, SchemaFields, Version
 from .registry import Asked, Registry
@@ -57,7 +57,7 @@ class Route(NamedTuple):
 
 def make_read_handler(look_up: LookUp) -> Handler:
     """The handler that answers from the newest store."""
-    return lambda registry, call: registry.replica.read(partial(look_up, registry, call))
+    return lambda registry, call: registry.replica.query_latest_store(partial(look_up, registry, call))
 
 
 def make_id_lookup_handler(look_up: LookUp) -> Handler:
@@ -175,7 +175,7 @@ async def _list_schemas(registry: Registry, call: Call, store: Store) -> object:
     every = [
         version
         for subject in _subject_names(call, store)
-        for version in store.versions(subject, deleted=deleted)[first:]
+        for version in store.list_versions(subject, deleted=deleted)[first:]
     ]
     return [await _version_response(registry, call, store, version) for version in call.paginate(every, SCHEMAS_MAX)]
 
@@ -194,7 +194,7 @@ async def _list_versions(registry: Registry, call: Call, store: Store) -> object
 
 
 def _requested_version(call: Call, store: Store) -> Version:
-    return store.version(call.subject, call.version, deleted=call.query_flag("deleted"))
+    return store.require_version(call.subject, call.version, deleted=call.query_flag("deleted"))
 
 
 async def _get_version(registry: Registry, call: Call, store: Store) -> object:
@@ -205,8 +205,10 @@ async def _get_version_text(registry: Registry, call: Call, store: Store) -> Bar
     return Bare(await _format_schema(registry, call, store, _requested_version(call, store)))
 
 
-async def _referenced_by(registry: Registry, call: Call, store: Store) -> object:
-    referrers = store.referrers(store.version(call.subject, call.version, deleted=call.version != LATEST))
+async def _list_referencing_ids(registry: Registry, call: Call, store: Store) -> object:
+    referrers = store.referencing_versions(
+        store.require_version(call.subject, call.version, deleted=call.version != LATEST)
+    )
     shown = [version for version in referrers if call.query_flag("deleted") or not version.deleted]
     return call.paginate(sorted({version.id for version in shown if call.may_read_subject(version.subject)}))
 
@@ -222,8 +224,8 @@ async def _look_up_schema(registry: Registry, call: Call, store: Store) -> objec
     return await _version_response(registry, call, store, version)
 
 
-async def _register(registry: Registry, call: Call) -> object:
-    check_subject(call.subject)
+async def _register_schema(registry: Registry, call: Call) -> object:
+    validate_subject_name(call.subject)
     fields, content = call.parse_schema()
     # Clients send 0 or -1 for an id or a version that they leave to the registry.
     schema_id, number = max(fields.id or 0, 0), max(fields.version or 0, 0)
@@ -236,7 +238,7 @@ async def _register(registry: Registry, call: Call) -> object:
             changes.Import(call.subject, content, schema_id, number, _parse_guid(fields))
         )
     else:
-        version = await registry.register(call.subject, _requested_schema(call, fields, content), number)
+        version = await registry.register_schema(call.subject, _requested_schema(call, fields, content), number)
     return await _version_response(registry, call, registry.replica.store, version)
 
 
@@ -250,12 +252,14 @@ def _parse_guid(fields: SchemaFields) -> str:
 async def _check_compatibility(registry: Registry, call: Call) -> object:
     _, content = call.parse_schema()
     # A verdict must not come from an old copy.
-    await registry.replica.refresh()
+    await registry.replica.catch_up_with_writer()
     store = registry.replica.store
     if "version" not in call.names:
         versions = machine.versions_to_check(store, call.subject)
     else:
-        versions = store.versions(call.subject)[-1:] if call.version == LATEST else [_requested_version(call, store)]
+        versions = (
+            store.list_versions(call.subject)[-1:] if call.version == LATEST else [_requested_version(call, store)]
+        )
     reasons = await registry.check_compatibility(store, call.subject, content, versions)
     return {"is_compatible": not reasons, **({"messages": reasons} if call.query_flag("verbose") else {})}
 
@@ -284,12 +288,12 @@ def _require_subject_setting(call: Call, own: dict[str | None, Any], code: Code,
 
 async def _get_config(registry: Registry, call: Call, store: Store) -> object:
     _require_subject_setting(call, store.configs, Code.NO_CONFIG, "config")
-    return store.config(call.optional_subject)
+    return store.effective_config(call.optional_subject)
 
 
 async def _get_mode(registry: Registry, call: Call, store: Store) -> object:
     _require_subject_setting(call, store.modes, Code.NO_MODE, "mode")
-    return {"mode": store.mode(call.optional_subject)}
+    return {"mode": store.effective_mode(call.optional_subject)}
 
 
 def _validate_choice(name: str, value: object, choices: tuple[object, ...], code: Code) -> object:
@@ -304,7 +308,7 @@ def _validate_choice(name: str, value: object, choices: tuple[object, ...], code
 
 def _validate_optional_subject(call: Call) -> str | None:
     if call.optional_subject is not None:
-        check_subject(call.optional_subject)
+        validate_subject_name(call.optional_subject)
     return call.optional_subject
 
 
@@ -360,11 +364,13 @@ ROUTES = (
     Route("POST", "subjects/{subject}", make_read_handler(_look_up_schema), DESCRIBE),
     Route("DELETE", "subjects/{subject}", _delete_subject, DELETE),
     Route("GET", "subjects/{subject}/versions", make_read_handler(_list_versions), DESCRIBE),
-    Route("POST", "subjects/{subject}/versions", _register, WRITE),
+    Route("POST", "subjects/{subject}/versions", _register_schema, WRITE),
     Route("GET", "subjects/{subject}/versions/{version}", make_read_handler(_get_version), DESCRIBE),
     Route("DELETE", "subjects/{subject}/versions/{version}", _delete_version, DELETE),
     Route("GET", "subjects/{subject}/versions/{version}/schema", make_read_handler(_get_version_text), DESCRIBE),
-    Route("GET", "subjects/{subject}/versions/{version}/referencedby", make_read_handler(_referenced_by), DESCRIBE),
+    Route(
+        "GET", "subjects/{subject}/versions/{version}/referencedby", make_read_handler(_list_referencing_ids), DESCRIBE
+    ),
     Route("POST", "compatibility/subjects/{subject}/versions", _check_compatibility, DESCRIBE),
     Route("POST", "compatibility/subjects/{subject}/versions/{version}", _check_compatibility, DESCRIBE),
     Route("GET", "config", make_read_handler(_get_config)),

@@ -87,7 +87,7 @@ class RegistrySession(ABC):
         await self.cluster.wait_until(lambda: self.offset >= end or self.lane.closed, timeout_s)
         return self.offset >= end
 
-    def _advance(self, offset: int) -> None:
+    def _advance_offset(self, offset: int) -> None:
         self.offset = offset
         self.cluster.notify_changed()
 
@@ -126,8 +126,8 @@ class Follower(RegistrySession):
             # This process was suspended. The tombstones of that time may be gone from the log.
             raise LaneTimeout("the writer's answer is too old")
         for key, value in page.records:
-            self.store.apply(key, value)
-        self._advance(page.next_offset)
+            self.store.apply_record(key, value)
+        self._advance_offset(page.next_offset)
 
     async def submit_change(self, change: bytes) -> m.SchemasChanged:
         if self.lane.closed:
@@ -153,40 +153,45 @@ class Writer(RegistrySession):
 
     async def run(self, on_loaded: Callable[[], None]) -> NoReturn:
         cluster, epoch = self.cluster, self.route.epoch
-        name = m.leader_socket(self.route.topic_id, self.route.partition)
+        name = m.leader_socket_name(self.route.topic_id, self.route.partition)
         lane = await dial_leader(cluster.system, self.route, name, cluster.data_dir / "run")
         self.lane: Lane = lane
         line = Line(cluster.system.pacer, cluster.loop)
         tail = Tail(
-            lane, epoch=epoch, view=self._view, line=line, on_record=self.store.apply, suspicion=cluster.suspicion
+            lane,
+            epoch=epoch,
+            view=self._view,
+            line=line,
+            on_record=self.store.apply_record,
+            suspicion=cluster.suspicion,
         )
         with contextlib.closing(lane), contextlib.closing(line), contextlib.closing(tail):
             opened = check_reply_type(await lane.request(self._opening, timeout_s=ANSWER_S), m.WriterOpened)
             await tail.read_until_offset(opened.end, WATCH_S)
-            self._advance(tail.read_to)
-            await self._keep_highest_id(tail)
+            self._advance_offset(tail.read_to)
+            await self._persist_highest_id(tail)
             on_loaded()
             while True:
                 with contextlib.suppress(LaneTimeout):
                     await lane.request(m.Watch(epoch=epoch, offset=tail.read_to), timeout_s=WATCH_S)
                 await tail.catch_up()
-                self._advance(tail.read_to)
+                self._advance_offset(tail.read_to)
 
-    async def _keep_highest_id(self, tail: Tail) -> None:
+    async def _persist_highest_id(self, tail: Tail) -> None:
         """Another registry may have deleted the schema with the highest id. Compaction would then free that id."""
         if not self.store.versions_by_identity(self.store.highest_id) and (records := highest_id_records(self.store)):
             # After a refusal nothing is written, and the next session tries again.
             with contextlib.suppress(RegistryError):
-                await self._append(records)
+                await self._append_and_await_commit(records)
                 await tail.catch_up()
-                self._advance(tail.read_to)
+                self._advance_offset(tail.read_to)
 
     async def submit_change(self, change: bytes) -> m.SchemasChanged:
         if not change:
             return m.SchemasChanged(end=self.offset)
         async with self._one_change:
             try:
-                self._check_topic()
+                self._validate_schemas_topic()
             except RegistryError as error:
                 return self._error_response(error)
             await self._catch_up()
@@ -194,7 +199,7 @@ class Writer(RegistrySession):
                 records, result = decide_change(
                     self.store, _change.decode(change), self.cluster.config.registry.max_size
                 )
-                if records and not await self.wait_for_offset(await self._append(records), ANSWER_S):
+                if records and not await self.wait_for_offset(await self._append_and_await_commit(records), ANSWER_S):
                     raise LaneTimeout("the records cannot be read back")
             except msgspec.DecodeError as error:
                 raise retriable_refusal(f"the writer's release does not know this change: {error}") from error
@@ -222,10 +227,10 @@ class Writer(RegistrySession):
             await self.lane.request(m.Watch(epoch=self.route.epoch, offset=-1), timeout_s=STATE_S), m.Advanced
         )
 
-    async def _append(self, records: list[Record]) -> int:
+    async def _append_and_await_commit(self, records: list[Record]) -> int:
         """The offset behind these records, once they are committed. After a ``RegistryError`` nothing is written."""
-        self._check_topic()  # the topic may have changed while the caller waited
-        if mirror := self.cluster.image.topic_config(SCHEMAS_TOPIC, MARK):
+        self._validate_schemas_topic()  # the topic may have changed while the caller waited
+        if mirror := self.cluster.image.topic_config_value(SCHEMAS_TOPIC, MARK):
             until = "the restore has ended" if mirror == RESTORE else f"`logeion mirror promote {mirror}`"
             raise RegistryError(
                 Code.NOT_PERMITTED, f"{SCHEMAS_TOPIC} is a copy: the registry is read-only until {until}"
@@ -244,7 +249,7 @@ class Writer(RegistrySession):
             raise
         return check_reply_type(reply, m.Appended).base_offset + len(records)
 
-    def _check_topic(self) -> None:
+    def _validate_schemas_topic(self) -> None:
         """A client may have created the topic by asking for it, with a retention that would delete schemas."""
         image = self.cluster.image
         topic = image.topic_by_id(self.route.topic_id)
@@ -252,14 +257,14 @@ class Writer(RegistrySession):
             raise RegistryError(
                 Code.STORE, f"{SCHEMAS_TOPIC} has {len(topic.partitions)} partitions: create it again with one"
             )
-        if (policy := image.topic_config(SCHEMAS_TOPIC, "cleanup.policy").strip()) != "compact":
+        if (policy := image.topic_config_value(SCHEMAS_TOPIC, "cleanup.policy").strip()) != "compact":
             raise RegistryError(
                 Code.STORE,
                 f"{SCHEMAS_TOPIC} has cleanup.policy={policy}, which would delete schemas: set cleanup.policy=compact",
             )
 
     async def read_page(self, offset: int) -> m.SchemasRead:
-        """What ``ReadSchemas`` answers. Raises ``LaneError`` and the errors of ``LogView.slice``."""
+        """What ``ReadSchemas`` answers. Raises ``LaneError`` and the errors of ``LogView.locate_batches``."""
         await self.wait_for_offset(offset + 1, HOLD_S)
         state = await self._fetch_log_state()
         if self.lane.closed:
@@ -268,7 +273,7 @@ class Writer(RegistrySession):
         found = None
         if offset < state.high_watermark:
             end = {"end_segment": state.segment, "end_position": state.position}
-            found = self._view.slice(offset, PAGE_BYTES, log_start=start, **end)
+            found = self._view.locate_batches(offset, PAGE_BYTES, log_start=start, **end)
         if found is None:
             return m.SchemasRead(records=[], next_offset=max(offset, state.high_watermark))
         try:

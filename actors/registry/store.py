@@ -1,6 +1,6 @@
 """The state that the records of ``_schemas`` add up to, and the look-ups in it. Pure.
 
-``apply`` checks no rule, because compaction removes the earlier steps. The look-ups raise ``RegistryError``.
+``apply_record`` checks no rule, because compaction removes the earlier steps. The look-ups raise ``RegistryError``.
 """
 
 from __future__ import annotations
@@ -71,13 +71,13 @@ class Store:
 
     # Records
 
-    def apply(self, key_bytes: bytes, value: bytes | None) -> None:
+    def apply_record(self, key_bytes: bytes, value: bytes | None) -> None:
         """Take the next record of the log."""
         try:
             key = _key.decode(key_bytes)
             if key.subject is not None and key.subject.startswith(CONTEXT):
                 raise ValueError("the record is of another context")
-            self._apply(key, value)
+            self._apply_by_key_type(key, value)
         except (msgspec.DecodeError, ValueError, LookupError, TypeError, RecursionError):
             self.skipped += 1
             return
@@ -91,10 +91,10 @@ class Store:
         if not spellings:
             del self._spellings[key]
 
-    def _apply(self, key: Key, value: bytes | None) -> None:
+    def _apply_by_key_type(self, key: Key, value: bytes | None) -> None:
         subject = key.subject
         if key.keytype == SCHEMA:
-            self._apply_schema(key, value)
+            self._apply_schema_record(key, value)
         elif value is None:
             if key.keytype in (CONFIG, MODE):
                 (self.configs if key.keytype == CONFIG else self.modes).pop(subject, None)
@@ -112,14 +112,14 @@ class Store:
                 version.deleted |= version.number <= last
         elif key.keytype == CLEAR_SUBJECT:
             for name in list(self.subjects) if subject is None else [subject]:
-                for version in self.versions(name, deleted=True):
+                for version in self.list_versions(name, deleted=True):
                     if version.deleted:
-                        self._remove(version)
+                        self._remove_version(version)
         elif key == HIGHEST_ID:
             self.noted_id = msgspec.convert(_table.decode(value)["id"], int)
             self.highest_id = max(self.highest_id, self.noted_id)
 
-    def _apply_schema(self, key: Key, value: bytes | None) -> None:
+    def _apply_schema_record(self, key: Key, value: bytes | None) -> None:
         if key.subject is None or key.version is None:
             raise ValueError("the key lacks the subject or the version")
         new = None
@@ -130,21 +130,21 @@ class Store:
             content = fields.to_content()
             # Many subjects may have one content, which then takes its memory once.
             content = same[0].content if (same := self._index.get(content)) else content
-            guid = fields.guid or content.guid_with(encode_extras_for_hash(fields.metadata, fields.rule_set))
+            guid = fields.guid or content.guid_with_extras(encode_extras_for_hash(fields.metadata, fields.rule_set))
             new = Version(key.subject, key.version, fields.id, guid, content, bool(fields.deleted))
         if (old := self.subjects.get(key.subject, {}).get(key.version)) is not None:
-            self._remove(old)
+            self._remove_version(old)
         if new is not None:
-            self._add(new)
+            self._add_version(new)
 
-    def _add(self, version: Version) -> None:
+    def _add_version(self, version: Version) -> None:
         self.subjects.setdefault(version.subject, {})[version.number] = version
         for entry in _index_keys(version):
             self._index.setdefault(entry, []).append(version)
         self.highest_id = max(self.highest_id, version.id)
-        self.size += version.size
+        self.size += version.memory_bytes
 
-    def _remove(self, version: Version) -> None:
+    def _remove_version(self, version: Version) -> None:
         del self.subjects[version.subject][version.number]
         if not self.subjects[version.subject]:
             del self.subjects[version.subject]
@@ -152,9 +152,9 @@ class Store:
             self._index[entry].remove(version)
             if not self._index[entry]:
                 del self._index[entry]
-        self.size -= version.size
+        self.size -= version.memory_bytes
 
-    def tombstones(self, key: Key) -> list[Record]:
+    def tombstones_for_key(self, key: Key) -> list[Record]:
         """The records that remove this key in all its spellings."""
         return [(spelling, None) for spelling in (*sorted(self._spellings.get(key, ())), key.encode())]
 
@@ -164,22 +164,22 @@ class Store:
         """The versions with this id, GUID or content, also soft-deleted ones."""
         return self._index.get(identity) or self._index.get((_FORMER, identity), [])
 
-    def referrers(self, version: Version) -> list[Version]:
+    def referencing_versions(self, version: Version) -> list[Version]:
         """The versions that refer to this one, also soft-deleted ones."""
         return self._index.get((version.subject, version.number), [])
 
-    def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
+    def list_versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
         """The subject's live versions, oldest first; with ``deleted`` also the soft-deleted ones."""
         every = self.subjects.get(subject, {}).values()
         return sorted((version for version in every if deleted or not version.deleted), key=_number)
 
     def require_versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
-        """``versions``, of a subject that must have some."""
-        if not (versions := self.versions(subject, deleted=deleted)):
+        """``list_versions``, of a subject that must have some."""
+        if not (versions := self.list_versions(subject, deleted=deleted)):
             raise RegistryError(Code.NO_SUBJECT, f"there is no subject {subject!r}")
         return versions
 
-    def version(self, subject: str, number: int, *, deleted: bool = False) -> Version:
+    def require_version(self, subject: str, number: int, *, deleted: bool = False) -> Version:
         """The version with this number, or the ``LATEST`` one."""
         found = self.subjects.get(subject, {}).get(number)
         if found is not None and (deleted or not found.deleted):
@@ -189,7 +189,7 @@ class Store:
             raise RegistryError(Code.NO_VERSION, f"subject {subject!r} has no version {number}")
         return versions[-1]
 
-    def find(self, subject: str, content: Content, *, deleted: bool = False) -> Version | None:
+    def find_version_by_content(self, subject: str, content: Content, *, deleted: bool = False) -> Version | None:
         """The subject's version with this very content. A live version is preferred, and then a newer one."""
         found = [
             version
@@ -198,17 +198,17 @@ class Store:
         ]
         return max(found, key=lambda version: (not version.deleted, version.number), default=None)
 
-    def config(self, subject: str | None) -> dict[str, Any]:
+    def effective_config(self, subject: str | None) -> dict[str, Any]:
         """The config in force: the subject's own fields, and for the rest those of all subjects."""
         return {LEVEL: "BACKWARD", **self.configs.get(None, {}), **self.configs.get(subject, {})}
 
-    def mode(self, subject: str | None) -> str:
+    def effective_mode(self, subject: str | None) -> str:
         """The mode in force."""
         return self.modes.get(subject) or self.modes.get(None, READWRITE)
 
     def resolve_reference(self, reference: Reference, *, deleted: bool = True) -> Version:
         try:
-            return self.version(reference.subject, reference.version, deleted=deleted)
+            return self.require_version(reference.subject, reference.version, deleted=deleted)
         except RegistryError as error:
             message = f"the reference {reference.name!r} leads nowhere: {error}; register that schema first"
             raise RegistryError(Code.BAD_SCHEMA, message) from None

@@ -37,7 +37,7 @@ WRITER_S = 1.0
 _FINAL = (Code.BAD_SCHEMA, Code.TOO_LARGE)
 
 
-def _try_parse(sources: list[m.SchemaSource]) -> Schema | None:
+def _try_parse_schema(sources: list[m.SchemaSource]) -> Schema | None:
     """None if protoc has not finished. The schema was compiled before, so the cause is the host, and may pass."""
     try:
         return parsed.get_or_parse(sources)
@@ -53,7 +53,7 @@ class FindNames:
     names: set[str]
 
     def run(self) -> tuple[list[tuple[int, ...]], str | None] | None:
-        if (schema := _try_parse(self.sources)) is None:
+        if (schema := _try_parse_schema(self.sources)) is None:
             return None
         paths = schema.record_index_paths()
         first = schema.record_name() if paths else None
@@ -73,21 +73,21 @@ class CheckBatch:
     def run(self) -> m.PayloadsChecked | None:
         schemas = {}
         for schema_id, sources in self.schemas.items():
-            if (schema := _try_parse(sources)) is None:
+            if (schema := _try_parse_schema(sources)) is None:
                 return None
             schemas[schema_id] = schema
 
-        def check(part: str, data: memoryview, header: memoryview | None) -> None:
+        def check_payload(part: str, data: memoryview, header: memoryview | None) -> None:
             framed = parse_wire_format(bytes(data), None if header is None else bytes(header))
             schema = schemas[framed.schema_id]
-            schema.check(*framed.payload_and_indexes(schema.format))
+            schema.validate_payload(*framed.payload_and_indexes(schema.format))
 
         head, config = read_header(self.batch), LogConfig()
         size = finish(
             with_decompressed_body(self.batch, head, config, lambda body: run_in_thread(body.__len__, long=False))
         )
         signal.setitimer(signal.ITIMER_PROF, min(BATCH_CPU_S + CPU_S * size / 2**20, CPU_S))
-        error = finish(validate_batch(self.batch, head, config, self.parts, check))
+        error = finish(validate_batch(self.batch, head, config, self.parts, check_payload))
         return m.PayloadsChecked() if error is None else m.PayloadsChecked(refusal=str(error), records=error.records)
 
 
@@ -103,7 +103,7 @@ class Validation:
     async def validate_schema_ids(self, question: m.JudgeSchemas) -> m.SchemasJudged:
         """Raises ``RegistryError``."""
         if question.fresh:
-            await self._replica.refresh(WRITER_S)
+            await self._replica.catch_up_with_writer(WRITER_S)
         return m.SchemasJudged(verdicts=[await self._validate_schema_id(question.topic, use) for use in question.uses])
 
     async def _validate_schema_id(self, topic: str, use: m.SchemaUse) -> m.SchemaVerdict:
@@ -119,7 +119,7 @@ class Validation:
         names = {subject.removeprefix(start) for subject in subjects if subject.startswith(start)}
         content = versions[-1].content
         try:
-            paths, first = await self._run(FindNames(store.collect_schema_sources(content), names))
+            paths, first = await self._run_checker_job(FindNames(store.collect_schema_sources(content), names))
         except RegistryError as error:
             if error.code not in _FINAL:
                 raise
@@ -142,7 +142,7 @@ class Validation:
             async with asyncio.timeout(JOB_S), self._turns.setdefault(topic, asyncio.Lock()):
                 parts = sorted({use.part for use in question.uses})
                 schemas = {use.schema_id: await self._load_schema_sources(use.schema_id) for use in question.uses}
-                return await self._run(CheckBatch(batch, parts, schemas))
+                return await self._run_checker_job(CheckBatch(batch, parts, schemas))
         except TimeoutError:
             raise RegistryError(Code.TIMED_OUT, f"the payloads were not checked within {JOB_S:.0f} s") from None
         except RegistryError as error:
@@ -154,14 +154,14 @@ class Validation:
         finally:
             self._waiting -= Counter({topic: len(batch)})
 
-    async def _run(self, job: Job[Result | None]) -> Result:
-        if (result := await self._checkers.run(job)) is None:
+    async def _run_checker_job(self, job: Job[Result | None]) -> Result:
+        if (result := await self._checkers.run_job(job)) is None:
             raise RegistryError(Code.TIMED_OUT, "protoc has not compiled the schema in time")
         return result
 
     async def _load_schema_sources(self, schema_id: int | str) -> list[m.SchemaSource]:
         if not self._replica.store.versions_by_identity(schema_id):
-            await self._replica.refresh(WRITER_S)  # the leader's verdict may be older than this process
+            await self._replica.catch_up_with_writer(WRITER_S)  # the leader's verdict may be older than this process
         store = self._replica.store
         if not (versions := store.versions_by_identity(schema_id)):
             raise RegistryError(Code.NO_SCHEMA, f"the schema {schema_id} has just been deleted")

@@ -56,7 +56,7 @@ class ReplicaShell(LogShell[FollowerService]):
                 directory_id=mine.directory_id,
                 slice=spec.slice,
                 settings=self.config.replica,
-                dial=self._dial,
+                dial=self._dial_leader,
                 fatal=self.exit_with_error,
                 report=self.send_to_node,
                 syncs=self.syncs,
@@ -64,7 +64,7 @@ class ReplicaShell(LogShell[FollowerService]):
             )
         )
 
-    async def _dial(self, host: str, port: int, *, on_message: OnMessage, on_closed: OnClosed) -> Lane:
+    async def _dial_leader(self, host: str, port: int, *, on_message: OnMessage, on_closed: OnClosed) -> Lane:
         assert self.serving is not None
         slice = self.serving.machine.slice
         leader = WantedLeader(slice.topic_id, slice.partition, slice.leader_epoch)
@@ -72,4 +72,4 @@ class ReplicaShell(LogShell[FollowerService]):
             return await self.system.dial_host(
                 host, port, socket_name(leader), on_message=on_message, on_closed=on_closed
             )
-        return await self.finder.dial(self.system, slice.leader, host, port, leader, on_message, on_closed)
+        return await self.finder.dial_leader(self.system, slice.leader, host, port, leader, on_message, on_closed)

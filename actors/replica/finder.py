@@ -19,7 +19,7 @@ from ..lanes.errors import NotReached
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
 from ..lanes.lookups import verify_peer_node
 from ..lanes.multiplexer import Multiplexer
-from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket
+from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket_name
 from ..runtime.system import System
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ PAUSE_EACH_S = 0.0002
 
 def socket_name(leader: WantedLeader) -> str:
     """The name under which this leader listens."""
-    return leader_socket(leader.topic_id, leader.partition)
+    return leader_socket_name(leader.topic_id, leader.partition)
 
 
 class Finder:
@@ -44,7 +44,7 @@ class Finder:
         self._system = system
         self._hosts: dict[tuple[int, str, int], _Host] = {}
 
-    async def dial(
+    async def dial_leader(
         self,
         follower: System,
         node: int,
@@ -147,10 +147,10 @@ class _Host(Component):
             return multiplexer
         if pid not in self._connecting:
             self._connecting.add(pid)
-            self.spawn(self._connect(pid, leader))
+            self.spawn(self._connect_to_worker(pid, leader))
         return None
 
-    async def _connect(self, pid: int, leader: WantedLeader) -> None:
+    async def _connect_to_worker(self, pid: int, leader: WantedLeader) -> None:
         try:
             lane = await self._system.dial_host(*self._address, socket_name(leader))
         except (OSError, LaneError) as error:

@@ -133,9 +133,9 @@ class FollowerService:
             incarnation=hello.incarnation,
             directory_id=directory_id,
             slice=slice,
-            epochs=log.epochs,
+            epochs=log.leader_epoch_cache,
             end=log.end_offset,
-            synced_end=log.synced_end,
+            synced_end=log.synced_end_offset,
             high_watermark=log.high_watermark,
             log_start=log.start_offset,
             durable=log.config.flush == "ack",
@@ -149,10 +149,10 @@ class FollowerService:
         self.upkeep: Upkeep = Upkeep(
             log, system, name=self.name, syncer=self.syncer, moved=self._on_trimmed, fatal=fatal
         )
-        self._listener = system.listen(path, self._on_lane)
+        self._listener = system.listen(path, self._on_lane_accepted)
         self._run_dir = path.parent
         self._warn_at: float | None = None
-        self._link_tiers()
+        self._connect_to_tiering()
         self._run_effects(self.machine.start(loop.time()))
 
     @property
@@ -162,14 +162,14 @@ class FollowerService:
 
     def close_files_if_idle(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        return not self.commits.busy and self.upkeep.close_files_if_idle()
+        return not self.commits.is_deferring_writes and self.upkeep.close_files_if_idle()
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
-        self.halt()
+        self.stop_log_work()
         self.log.close(clean=clean)
 
-    def halt(self) -> None:
+    def stop_log_work(self) -> None:
         """Stop all work on the log, but leave it open."""
         if self._closed:
             return
@@ -192,26 +192,26 @@ class FollowerService:
 
     # From Node ------------------------------------------------------------------------------------------------------
 
-    def configure(self, configs: Mapping[str, str]) -> None:
+    def apply_topic_config(self, configs: Mapping[str, str]) -> None:
         """Use this effective configuration of the topic from now on."""
         config = LogConfig.from_topic(configs)
-        self.log.configure(config)
+        self.log.update_config(config)
         self.machine.compacted = config.compact
-        self._run_effects(self.machine.set_durable(config.flush == "ack", self._time()))
+        self._run_effects(self.machine.set_flush_on_ack(config.flush == "ack", self._time()))
         self.upkeep.on_config_changed()
 
     def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
         self._run_effects(self.machine.on_slice_changed(slice, self._time()))
-        self._link_tiers()
+        self._connect_to_tiering()
 
-    def _link_tiers(self) -> None:
+    def _connect_to_tiering(self) -> None:
         if not self._closed:
-            self.upkeep.link_tiers(self.machine.slice, self._run_dir, leads=False)
+            self.upkeep.connect_to_tiering(self.machine.slice, self._run_dir, leads=False)
 
     # From others of this host ---------------------------------------------------------------------------------------
 
-    def _on_lane(self, lane: Lane) -> None:
+    def _on_lane_accepted(self, lane: Lane) -> None:
         lane.on_message = self._on_request
 
     def _on_request(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
@@ -220,7 +220,7 @@ class FollowerService:
                 lane.reply(request, self._describe_log())
             case Watch():
                 self._readers = self._readers or Readers(self.log, self.machine)
-                self._readers.watch(lane, request, message)
+                self._readers.on_watch_request(lane, request, message)
             case Ping():
                 lane.reply(request, Pong())
             case _:
@@ -233,16 +233,16 @@ class FollowerService:
             log_start=self.log.start_offset,
             high_watermark=self.log.high_watermark,
             end=self.log.end_offset,
-            synced_end=self.log.synced_end,
-            producers=len(self.log.producers),
-            local_start=self.log.local_start if self.log.tier_id else -1,
+            synced_end=self.log.synced_end_offset,
+            producers=len(self.log.producer_states),
+            local_start=self.log.local_start_offset if self.log.tier_id else -1,
         )
 
     # From the leader ------------------------------------------------------------------------------------------------
 
-    async def _connect(self, effect: Dial) -> None:
+    async def _connect_to_leader(self, effect: Dial) -> None:
         dial = effect.dial
-        on_message, on_closed = partial(self._on_message, dial), partial(self._on_lane_closed, effect)
+        on_message, on_closed = partial(self._on_leader_message, dial), partial(self._on_lane_closed, effect)
         try:
             lane = await self._dial(effect.host, effect.port, on_message=on_message, on_closed=on_closed)
         except (OSError, LaneError) as error:
@@ -254,7 +254,7 @@ class FollowerService:
         self.upkeep.room.measure_free_space()
         self._run_effects(self.machine.on_connected(dial, self._time()))
 
-    def _on_message(self, dial: int, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_leader_message(self, dial: int, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         now = self._time()
         if isinstance(message, LogFetched):
             self._payload = frame.data
@@ -294,12 +294,12 @@ class FollowerService:
             return
         for effect in effects:
             self._run_effect(effect)
-        self._alarm.set(self.machine.deadline)
+        self._alarm.set_if_earlier(self.machine.deadline)
         if self._readers is not None:
-            self._readers.publish()
+            self._readers.answer_pending_watches()
 
     def _on_timer(self) -> None:
-        self._run_effects(self.machine.tick(self._time()))
+        self._run_effects(self.machine.on_timer(self._time()))
 
     def _on_synced(self, end: int) -> None:
         self._run_effects(self.machine.on_synced(end, self._time()))
@@ -309,9 +309,9 @@ class FollowerService:
         if type(effect) is Fetch:
             self._send_fetch(effect)
         elif type(effect) is Append:
-            self._append()
+            self._append_fetched_batches()
         elif type(effect) is Commit:
-            self.commits.advance(effect.high_watermark)
+            self.commits.advance_high_watermark(effect.high_watermark)
         elif type(effect) is Sync:
             appends, size = self._appends, self._bytes
             self._appends = self._bytes = 0
@@ -327,9 +327,11 @@ class FollowerService:
             case LogReport():
                 self._report(effect)
             case Trim(offset=offset):
-                self._trim(offset)
+                self._queue_log_trim(offset)
             case Truncate(offset=offset, below_watermark=below_watermark):
-                self._apply_response_in_job(partial(self._truncate, offset, below_watermark), self._finish_truncation)
+                self._apply_response_in_job(
+                    partial(self._truncate_log, offset, below_watermark), self._finish_truncation
+                )
             case Reset(offset=offset, stale=stale):
                 if stale:
                     self._apply_response_in_job(partial(self._reset_stale_log, offset), self._finish_truncation)
@@ -340,7 +342,7 @@ class FollowerService:
                 self._skip_to_remote_end(effect)
             case Dial(dial=dial):
                 self._dialled = dial
-                self._dialling = spawn(self.loop, self._connect(effect))
+                self._dialling = spawn(self.loop, self._connect_to_leader(effect))
             case Hangup(dial=dial):
                 if dial == self._dialled:
                     self._disconnect()
@@ -351,7 +353,7 @@ class FollowerService:
         message = effect.message
         if self.upkeep.room.is_low_on_space:
             message = replace(message, no_room=True)
-            self._room_alarm.set(self._time() + ROOM_AGAIN_S)
+            self._room_alarm.set_if_earlier(self._time() + ROOM_AGAIN_S)
         else:
             self._room_alarm.cancel()
         if self._lane is not None:
@@ -360,7 +362,7 @@ class FollowerService:
     def _check_disk_space(self) -> None:
         self.upkeep.apply_retention_if_disk_low()
         if self.upkeep.room.measure_free_space().is_low_on_space:
-            self._room_alarm.set(self._time() + ROOM_AGAIN_S)
+            self._room_alarm.set_if_earlier(self._time() + ROOM_AGAIN_S)
         elif self._lane is not None:
             # The fetch that is parked at the leader says otherwise. The next lane brings a new fetch.
             self._lane.close("the disk has room again")
@@ -371,22 +373,22 @@ class FollowerService:
         self._disk_full = True
         self._run_effects(self.machine.on_append_failed(self._time()))
 
-    def _append(self) -> None:
+    def _append_fetched_batches(self) -> None:
         room = self.upkeep.room.measure_unless_plenty()
         if (room.free_bytes_for_coordinators if self._internal else room.free_bytes_for_followers) <= 0:
             self._on_disk_full(room.format_disk_full_error())
             return
-        before, epoch = self.log.end_offset, self.log.epoch
+        before, epoch = self.log.end_offset, self.log.leader_epoch
         try:
             self.log.append_fetched(self._payload, now_ms=self._now_ms(), may_sync=False)
         except SyncNeededError:
-            self._append_in_job(before, epoch)
+            self._append_in_disk_job(before, epoch)
         except (CorruptMessageError, WireError, StorageError) as error:
             self._on_append_failed(before, error)
         else:
             self._on_appended(before, epoch, len(self._payload))
 
-    def _append_in_job(self, before: int, epoch: int) -> None:
+    def _append_in_disk_job(self, before: int, epoch: int) -> None:
         size = len(self._payload)
         if self.upkeep.jobs.is_queue_crowded:
             size = max(WAITING_BYTES, next(iter(iter_headers(self._payload)))[1].size)
@@ -398,7 +400,7 @@ class FollowerService:
         self, work: Callable[[], object], then: Callable[[Callable[[], object]], object]
     ) -> None:
         """Apply the leader's answer in a disk job. No fetch leaves meanwhile. If the lane ends, the answer is lost."""
-        self.upkeep.jobs.add(
+        self.upkeep.jobs.queue_job(
             "answer", work, then, wanted=partial(self.machine.is_current_connection, self.machine.dial)
         )
 
@@ -423,15 +425,15 @@ class FollowerService:
     def _on_appended(self, before: int, epoch: int, size: int) -> None:
         end = self.log.end_offset
         self._disk_full = False
-        if self.log.epoch != epoch:
+        if self.log.leader_epoch != epoch:
             # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
-            self.log.state.write_state()
+            self.log.state.write_partition_state()
         self._appends += end > before
         self._bytes += size
         self._run_effects(self.machine.on_written(end, self._time(), short_sync=self.syncer.expects_quick_sync))
         self.upkeep.on_log_appended()
 
-    def _truncate(self, offset: int, below_watermark: bool) -> None:
+    def _truncate_log(self, offset: int, below_watermark: bool) -> None:
         words = "%s truncates its log from %d to %d, where it diverges from its leader's"
         log.info(words, self.name, self.log.end_offset, offset)
         if below_watermark:
@@ -447,11 +449,11 @@ class FollowerService:
         )
         if below_watermark:
             self._back_up_committed_records(offset)
-        self.log.reset(offset)
+        self.log.clear_and_start_at(offset)
 
     def _reset_stale_log(self, offset: int) -> None:
         log.info("%s begins anew at %d: its compacted log may be left from an earlier assignment", self.name, offset)
-        self.log.reset(offset)
+        self.log.clear_and_start_at(offset)
 
     def _skip_to_remote_end(self, effect: Skip) -> None:
         tiers = self.upkeep.tiers
@@ -467,12 +469,14 @@ class FollowerService:
         if not isinstance(found, RemoteStateFound):
             self._on_skip_failed(str(found))
             return
-        self._apply_response_in_job(partial(self._reset_to_remote, self.log.tier_id, found), self._finish_truncation)
+        self._apply_response_in_job(
+            partial(self._reset_log_to_remote_end, self.log.tier_id, found), self._finish_truncation
+        )
 
-    def _reset_to_remote(self, tier_id: str, found: RemoteStateFound) -> None:
+    def _reset_log_to_remote_end(self, tier_id: str, found: RemoteStateFound) -> None:
         if not tier_id or tier_id != self.log.tier_id:
             raise MalformedError("the state is that of an earlier tier id")
-        self.log.reset_to_remote(
+        self.log.clear_and_start_at_remote_end(
             found.remote_end,
             log_start=max(found.log_start, self.log.start_offset),  # the manifest's may lag behind the leader's
             epochs=found.epochs,
@@ -508,8 +512,8 @@ class FollowerService:
         self._warn_at, self._trim_to = None, -1
         if self._readers is not None:
             self._readers.disconnect_all()
-        self.upkeep.unlink_tiers()
-        self._link_tiers()
+        self.upkeep.disconnect_from_tiering()
+        self._connect_to_tiering()
         of = self.log
         self._run_effects(self.machine.on_truncated(of.end_offset, of.high_watermark, of.start_offset, self._time()))
 
@@ -517,7 +521,7 @@ class FollowerService:
         self.machine.on_trimmed(start)
         self._run_effects([])  # for the gateways that read this log
 
-    def _trim(self, offset: int) -> None:
+    def _queue_log_trim(self, offset: int) -> None:
         self._trim_to = max(self._trim_to, offset)
         self.upkeep.queue_trim(self._trim_to, self._on_trim_job_done, self._is_trim_pending)
 

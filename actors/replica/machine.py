@@ -14,7 +14,7 @@ A follower may hold records of an old leader that the new leader lacks. It trunc
 4. ``on_truncated`` fetches again. The steps repeat until the logs agree (KIP-279).
 
 A truncation removes committed records only if the leader lacks them, as after an unclean election. The follower first
-reports that loss (``_report_loss_first``), and keeps the records in a separate directory. But if this follower is
+reports that loss (``_report_loss_before_truncating``), and keeps the records in a separate directory. But if this follower is
 eligible to lead, the leader gives up instead (``partition.progress``).
 
 The rules (F1 to F9 and F11 of docs/internals/replication.md):
@@ -250,7 +250,7 @@ class ReplicaMachine:
 
     @property
     def deadline(self) -> float | None:
-        """When ``tick`` is to be called, at the latest; None: nothing is awaited."""
+        """When ``on_timer`` is to be called, at the latest; None: nothing is awaited."""
         return _earlier_deadline(_earlier_deadline(self._redial_at, self._fetch_at), self._answer_by)
 
     # Whom to follow -------------------------------------------------------------------------------------------------
@@ -269,14 +269,16 @@ class ReplicaMachine:
         if slice.leader_epoch < old.leader_epoch or slice.applied < old.applied:
             return []
         effects: list[Effect] = []
-        before = self._leader()
+        before = self._leader_peer()
         self.slice = slice
         if slice.adding != old.adding:
             self._may_be_stale = slice.adding
         if old.throttle and slice.throttle and self._throttled_until > now:
             # The bytes that were fetched ahead count at the new rate.
             self._throttled_until = now + (self._throttled_until - now) * old.throttle / slice.throttle
-        moved = slice.leader_epoch != old.leader_epoch or self._address(self._leader()) != self._address(before)
+        moved = slice.leader_epoch != old.leader_epoch or self._peer_address(self._leader_peer()) != self._peer_address(
+            before
+        )
         # Under the old broker epoch this replica cannot be in the ISR, and its parked fetch carries that.
         if moved or slice.broker_epoch != old.broker_epoch or slice.report_end != old.report_end:
             self._disconnect(effects)
@@ -288,7 +290,7 @@ class ReplicaMachine:
             self._fetch_at = now
         if self._fetching and slice.partition_epoch > old.partition_epoch and self.node not in slice.isr:
             # A follower outside the ISR may join again only after it has reported the new partition epoch.
-            self._send_persisted(effects)
+            self._send_durable_end(effects)
         return effects
 
     def on_connected(self, dial: int, now: float) -> list[Effect]:
@@ -298,7 +300,7 @@ class ReplicaMachine:
         effects: list[Effect] = []
         self._dialling = False
         self.connected_now = True
-        self._fetch(effects, now)
+        self._fetch_if_ready(effects, now)
         return effects
 
     def on_disconnected(self, dial: int, now: float, *, host_gone: bool = False) -> list[Effect]:
@@ -307,7 +309,7 @@ class ReplicaMachine:
             self._schedule_redial(now, soon=not host_gone)
         return []
 
-    def tick(self, now: float) -> list[Effect]:
+    def on_timer(self, now: float) -> list[Effect]:
         """Do what is due; to be called at ``deadline``, and harmless at any other time."""
         effects: list[Effect] = []
         if self._answer_by is not None and self._answer_by <= now:
@@ -315,7 +317,7 @@ class ReplicaMachine:
         if self._redial_at is not None and self._redial_at <= now:
             self._connect_to_leader(effects, now)
         if self._fetch_at is not None and self._fetch_at <= now:
-            self._fetch(effects, now)
+            self._fetch_if_ready(effects, now)
         return effects
 
     # What the leader says -------------------------------------------------------------------------------------------
@@ -331,14 +333,14 @@ class ReplicaMachine:
             self._reconnect(effects, now)
         elif answer.code == OffsetOutOfRangeError.code:
             self._on_offset_out_of_range(effects, answer, now)
-            self._report_loss_first(effects, now)
+            self._report_loss_before_truncating(effects, now)
         elif answer.code == OffsetMovedToTieredStorageError.code:
             effects.append(Skip(dial, answer.local_start))
         elif answer.code:
             self._reconnect(effects, now)
         elif answer.diverging_epoch >= 0:
             self._truncate_diverged(effects, answer)
-            self._report_loss_first(effects, now)
+            self._report_loss_before_truncating(effects, now)
         elif self._may_be_stale and self._may_lack_tombstones(answer):
             effects.append(Reset(answer.log_start, stale=True))
         else:
@@ -351,7 +353,7 @@ class ReplicaMachine:
             else:
                 self._healthy = True
                 self._apply_leader_watermark(effects)
-                self._fetch(effects, now)
+                self._fetch_if_ready(effects, now)
         return effects
 
     def on_leader_watermark(self, dial: int, message: Watermark, now: float) -> list[Effect]:
@@ -382,7 +384,7 @@ class ReplicaMachine:
         moved: list[Effect] = []
         self._apply_leader_watermark(moved)
         # The fetch goes first, so that the leader can send more while the watermark is recorded.
-        self._fetch(effects, now)
+        self._fetch_if_ready(effects, now)
         effects += moved
         if self.durable:
             self._request_sync(effects)
@@ -411,12 +413,12 @@ class ReplicaMachine:
         self.synced_end = min(self.synced_end, end)
         self._skips = 0
         effects: list[Effect] = []
-        if (end, self.epochs.latest) == self._last_truncation:
+        if (end, self.epochs.latest_epoch) == self._last_truncation:
             # There was nothing to truncate, so the next answer would be the same.
             self._reconnect(effects, now)
         else:
-            self._last_truncation = (end, self.epochs.latest)
-            self._fetch(effects, now)
+            self._last_truncation = (end, self.epochs.latest_epoch)
+            self._fetch_if_ready(effects, now)
         if self.durable:
             self._request_sync(effects)
         return effects
@@ -428,7 +430,7 @@ class ReplicaMachine:
         effects: list[Effect] = []
         if not self._ready and self.synced_end == self.end:
             self._ready = True
-            self._fetch(effects, now)
+            self._fetch_if_ready(effects, now)
         self._report_durable_end(effects)
         if self.durable:
             self._request_sync(effects)
@@ -439,7 +441,7 @@ class ReplicaMachine:
         self.log_start = log_start
         self.high_watermark = max(self.high_watermark, log_start)
 
-    def set_durable(self, durable: bool, now: float) -> list[Effect]:
+    def set_flush_on_ack(self, durable: bool, now: float) -> list[Effect]:
         """The topic's ``logeion.flush`` has changed."""
         self.durable = durable
         effects: list[Effect] = []
@@ -447,17 +449,17 @@ class ReplicaMachine:
             self._request_sync(effects)
         elif not self._ready:
             self._ready = True
-            self._fetch(effects, now)
+            self._fetch_if_ready(effects, now)
         self._report_durable_end(effects)
         return effects
 
     # Inside ---------------------------------------------------------------------------------------------------------
 
-    def _leader(self) -> Peer | None:
+    def _leader_peer(self) -> Peer | None:
         return None if self.slice.leader == self.node else self.slice.peers.get(self.slice.leader)
 
     @staticmethod
-    def _address(peer: Peer | None) -> tuple[str, int] | None:
+    def _peer_address(peer: Peer | None) -> tuple[str, int] | None:
         return None if peer is None else (peer.host, peer.port)
 
     def _connect_to_leader(self, effects: list[Effect], now: float) -> None:
@@ -466,7 +468,7 @@ class ReplicaMachine:
             effects.append(self._build_log_report())
             self._reports += 1
             self._redial_at = now + backoff_delay_s(self._reports, REPORT_S, REPORT_MAX_S)
-        peer = self._leader()
+        peer = self._leader_peer()
         if peer is None or not peer.port:
             return
         self.dial += 1
@@ -496,7 +498,7 @@ class ReplicaMachine:
         self._disconnect(effects)
         self._schedule_redial(now)
 
-    def _fetch(self, effects: list[Effect], now: float) -> None:
+    def _fetch_if_ready(self, effects: list[Effect], now: float) -> None:
         self._fetch_at = None
         if not self.connected_now or self._fetching or not self._ready:
             return
@@ -513,7 +515,7 @@ class ReplicaMachine:
             incarnation=self.incarnation,
             directory_id=self.directory_id,
             offset=self.end,
-            last_epoch=self.epochs.latest,
+            last_epoch=self.epochs.latest_epoch,
             durable_end=self.durable_end,
             log_start=self.log_start,
             high_watermark=self.high_watermark,
@@ -559,7 +561,7 @@ class ReplicaMachine:
         recovered = is_before_recovery(self.epochs.epoch_at(self.end - 1), self.slice.leader_epoch)
         return self.end if recovered else self.high_watermark
 
-    def _report_loss_first(self, effects: list[Effect], now: float) -> None:
+    def _report_loss_before_truncating(self, effects: list[Effect], now: float) -> None:
         """Replace a truncation of acknowledged records by a report, until the metadata log has the loss (F4)."""
         first = effects[0] if len(effects) == 1 else None
         if isinstance(first, (Truncate, Reset)) and first.offset < self.acknowledged_end and self.slice.report_loss:
@@ -592,9 +594,9 @@ class ReplicaMachine:
 
     def _report_durable_end(self, effects: list[Effect]) -> None:
         if self.connected_now and self.durable_end > self._reported_end >= 0:
-            self._send_persisted(effects)
+            self._send_durable_end(effects)
 
-    def _send_persisted(self, effects: list[Effect]) -> None:
+    def _send_durable_end(self, effects: list[Effect]) -> None:
         self._reported_end = self.durable_end
         message = Persisted(
             epoch=self.slice.leader_epoch,

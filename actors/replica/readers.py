@@ -23,15 +23,15 @@ class Readers:
         # The log's offsets as each gateway last heard them.
         self._told: dict[Lane, tuple[int, int, int]] = {}
 
-    def watch(self, lane: Lane, request: int, message: Watch) -> None:
+    def on_watch_request(self, lane: Lane, request: int, message: Watch) -> None:
         """Answer as soon as the log differs from the last answer on this lane; at once for the offset -1."""
         lane.on_closed = self._on_lane_closed
         if message.offset < 0:
             self._told.pop(lane, None)
         self._waiting[lane] = (request, message)
-        self.publish()
+        self.answer_pending_watches()
 
-    def publish(self) -> None:
+    def answer_pending_watches(self) -> None:
         """Answer the watches for which there is news."""
         log, machine = self._log, self._machine
         # Retention may delete segments unannounced. A gateway that misses a segment sends its reader back.
@@ -66,14 +66,14 @@ class Readers:
 def follower_log_state(log: Log, epoch: int) -> Advanced:
     """The state of a follower's log. Raises ``StorageError``."""
     # ``Watermark.file_position`` would make the log remember the end of each batch, even without readers.
-    segment, position = log.position_of(log.high_watermark)
+    segment, position = log.segment_and_position_of(log.high_watermark)
     unstable = log.last_stable_offset < log.high_watermark
-    stable_segment, stable_position = log.watermark.stable_position() if unstable else (-1, -1)
+    stable_segment, stable_position = log.watermark.last_stable_file_position() if unstable else (-1, -1)
     return Advanced(
         epoch=epoch,
         epoch_start=-1,
         log_start=log.start_offset,
-        local_start=log.local_start if log.local_start > log.start_offset else -1,
+        local_start=log.local_start_offset if log.local_start_offset > log.start_offset else -1,
         high_watermark=log.high_watermark,
         end=log.end_offset,
         segment=segment,
@@ -81,7 +81,7 @@ def follower_log_state(log: Log, epoch: int) -> Advanced:
         unstable_from=log.last_stable_offset if unstable else -1,
         stable_segment=stable_segment,
         stable_position=stable_position,
-        last_abort=log.aborts.last_offset,
+        last_abort=log.aborted_transactions.last_offset,
     )
 
 

@@ -57,15 +57,15 @@ class _Reader:
         taken, self.at = self.data[self.at : end], end
         return taken
 
-    def int16(self) -> int:
+    def read_int16(self) -> int:
         return int.from_bytes(self._read_exactly(2), "big", signed=True)
 
-    def int32(self) -> int:
+    def read_int32(self) -> int:
         return int.from_bytes(self._read_exactly(4), "big", signed=True)
 
     def read_array_length(self, least: int) -> int:
         """The length of an array whose items take ``least`` bytes or more each."""
-        count = self.int32()
+        count = self.read_int32()
         if count < 0 or count * least > len(self.data) - self.at:
             raise ValueError(f"{count} items do not fit into {len(self.data) - self.at} bytes")
         self._items += count
@@ -74,7 +74,7 @@ class _Reader:
         return count
 
     def read_string(self) -> str | None:
-        length = self.int16()
+        length = self.read_int16()
         return None if length < 0 else self._read_exactly(length).decode()
 
     def read_topic_name(self) -> str:
@@ -84,52 +84,52 @@ class _Reader:
         return name
 
     def read_bytes(self) -> bytes:
-        length = self.int32()
+        length = self.read_int32()
         return b"" if length < 0 else self._read_exactly(length)
 
     def read_partitions(self) -> list[TopicPartition]:
         found = []
         for _ in range(self.read_array_length(6)):
             topic = self.read_topic_name()
-            found += [(topic, self.int32()) for _ in range(self.read_array_length(4))]
+            found += [(topic, self.read_int32()) for _ in range(self.read_array_length(4))]
         return found
 
 
 def subscribed_topics(metadata: bytes) -> list[str]:
     """The topics of a subscription, whatever follows them. Raises ``ValueError`` if it is malformed."""
     reader = _Reader(metadata)
-    reader.int16()
+    reader.read_int16()
     return [reader.read_topic_name() for _ in range(reader.read_array_length(2))]
 
 
-def read_subscription(metadata: bytes) -> Subscription:
+def decode_subscription(metadata: bytes) -> Subscription:
     """A subscription of any version. Raises ``ValueError`` if it is malformed."""
     reader = _Reader(metadata)
-    version = reader.int16()
+    version = reader.read_int16()
     if version < 0:
         raise ValueError(f"a subscription cannot have version {version}")
     topics = [reader.read_topic_name() for _ in range(reader.read_array_length(2))]
     reader.read_bytes()
     owned = reader.read_partitions() if version >= OWNED_SINCE else []
-    generation = reader.int32() if version >= GENERATION_SINCE else -1
+    generation = reader.read_int32() if version >= GENERATION_SINCE else -1
     rack = reader.read_string() if version >= RACK_SINCE else None
     return Subscription(version, topics, owned, generation, rack)
 
 
-def read_assignment(data: bytes) -> Assignment:
+def decode_assignment(data: bytes) -> Assignment:
     """An assignment of any version; no bytes mean no partitions. Raises ``ValueError`` if it is malformed."""
     if not data:
         return Assignment([])
     reader = _Reader(data)
-    reader.int16()
+    reader.read_int16()
     return Assignment(reader.read_partitions(), reader.read_bytes())
 
 
-def read_assigned_topics(data: bytes) -> dict[str, list[int]]:
+def decode_assigned_topics(data: bytes) -> dict[str, list[int]]:
     """The partitions of an assignment by topic; none if it is malformed or very long."""
     topics: dict[str, list[int]] = {}
     with suppress(ValueError):
-        for topic, partition in read_assignment(data).partitions if len(data) <= MONITORED_BYTES_MAX else ():
+        for topic, partition in decode_assignment(data).partitions if len(data) <= MONITORED_BYTES_MAX else ():
             topics.setdefault(topic, []).append(partition)
     return topics
 
@@ -147,7 +147,7 @@ def _encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     return struct.pack(">i", len(rows)) + b"".join(rows)
 
 
-def write_assignment(version: int, partitions: Iterable[TopicPartition]) -> bytes:
+def encode_assignment(version: int, partitions: Iterable[TopicPartition]) -> bytes:
     """The bytes of an assignment, for a member whose subscription has this version."""
     head = struct.pack(">h", min(version, ASSIGNMENT_VERSION_MAX))
     return head + _encode_partitions(partitions) + struct.pack(">i", -1)

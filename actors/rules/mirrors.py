@@ -6,7 +6,7 @@ from logeion.wire.copies import MARK
 from logeion.wire.errors import InvalidRequestError, ResourceNotFoundError, UnsupportedVersionError
 from logeion.wire.mirrors import Alter, Change, Create
 
-from ..metadata.features import MIRROR_OPTIONS, MIRROR_VERSION, all_support
+from ..metadata.features import MIRROR_OPTIONS, MIRROR_VERSION, all_nodes_support_level
 from ..metadata.image import MetadataImage, Topic
 from ..metadata.mirrors import MirrorChanged
 
@@ -17,13 +17,13 @@ def check_feature_level(image: MetadataImage) -> None:
         raise UnsupportedVersionError(f"mirrors are off: upgrade all nodes, then finalise {MIRROR_VERSION}=1")
 
 
-def check_options(image: MetadataImage, change: Change) -> None:
+def check_nodes_support_options(image: MetadataImage, change: Change) -> None:
     """Raises ``InvalidRequestError`` while a node may run that would ignore an option of this change."""
     if isinstance(change, Create):
         is_new = bool(change.definition.exclude or change.definition.follow_start)
     else:
         is_new = isinstance(change, Alter) and change.follow_start is not None
-    if is_new and not all_support(image, MIRROR_OPTIONS, 1):
+    if is_new and not all_nodes_support_level(image, MIRROR_OPTIONS, 1):
         raise InvalidRequestError("a mirror cannot exclude topics or follow the source's start yet: upgrade all nodes")
 
 
@@ -45,4 +45,4 @@ def mirrored_topics(image: MetadataImage, name: str) -> list[Topic]:
 
 def topics_marked_by(image: MetadataImage, name: str) -> list[Topic]:
     """The topics that are marked as copies of a mirror of this name."""
-    return [topic for topic in image.topics.values() if image.configs_of("topic", topic.name).get(MARK) == name]
+    return [topic for topic in image.topics.values() if image.config_overrides("topic", topic.name).get(MARK) == name]

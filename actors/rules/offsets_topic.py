@@ -11,7 +11,7 @@ OFFSETS_TOPIC = "__consumer_offsets"
 
 # One request asks several times, and the longest id takes milliseconds.
 @lru_cache(maxsize=1024)
-def partition_of(group: str, partitions: int) -> int:
+def partition_for_group(group: str, partitions: int) -> int:
     """The partition of the offsets topic that holds this group: Kafka's rule, Java's ``String.hashCode`` modulo."""
     code = 0
     data = group.encode("utf-16-be", "surrogatepass")
@@ -22,11 +22,11 @@ def partition_of(group: str, partitions: int) -> int:
     return (0 if signed == -(1 << 31) else abs(signed)) % partitions
 
 
-def coordinator_socket(group: str) -> str:
+def coordinator_socket_name(group: str) -> str:
     """The name of the socket of this group's Coordinator: a hash, since a group's id may be long and hold any text."""
     return f"coordinator-{hashlib.sha256(group.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
-def index_socket(topic_id: str, partition: int) -> str:
+def group_index_socket_name(topic_id: str, partition: int) -> str:
     """The name of the socket of the group index of this offsets partition."""
     return f"index-{topic_id}-{partition}"

@@ -16,6 +16,6 @@ LOWEST_ID = 1 << 48
 _SPREAD = 1 << 52
 
 
-def first_id(cluster_id: str) -> int:
+def first_producer_id(cluster_id: str) -> int:
     """What a Gateway adds to the Controller's count of ids. This must never change for a cluster."""
     return LOWEST_ID + int.from_bytes(hashlib.sha256(cluster_id.encode()).digest()[:8]) % _SPREAD

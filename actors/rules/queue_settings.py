@@ -18,7 +18,7 @@ _BY_DURATION = re.compile(
 )
 
 
-def duration_ms(offset_reset: str) -> int | None:
+def parse_reset_duration_ms(offset_reset: str) -> int | None:
     """The duration in a value such as ``by_duration:PT1H`` (ISO 8601); None for any other text."""
     found = _BY_DURATION.fullmatch(offset_reset)
     if found is None:
@@ -68,7 +68,7 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         return msgspec.convert(values, cls)
 
     @property
-    def read_committed(self) -> bool:
+    def is_read_committed(self) -> bool:
         """Whether records of open and aborted transactions are left out."""
         return self.isolation_level.lower() == "read_committed"
 
@@ -77,7 +77,7 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         """Whether ``locks_max`` counts locked records. Otherwise it is Kafka's span of offsets from the start on."""
         return self.overtake or self.retry_delay_ms > 0
 
-    def delay_ms(self, deliveries: int) -> int:
+    def redelivery_delay_ms(self, deliveries: int) -> int:
         """How long a record waits after this number of failed deliveries. The delay doubles each time."""
         return min(self.retry_delay_ms << deliveries - 1, max(self.retry_delay_max_ms, self.retry_delay_ms))
 

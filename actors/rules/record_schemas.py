@@ -19,7 +19,7 @@ from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRecordError, KafkaError
 from logeion.wire.record_walk import PAGE_ITEMS
 from logeion.wire.spans import iter_record_pages
-from logeion.wire.varints import get_varint
+from logeion.wire.varints import read_zigzag_varint
 
 # The maximum number of records that a refusal names.
 NAMED_MAX = 100
@@ -52,7 +52,7 @@ def _validate_records(
     for page in iter_record_pages(body, header):
         for _, _, key, _, at, _ in page:
             value, at = _read_length_prefixed(body, _read_length_prefixed(body, at)[1])
-            headers = (yield from _schema_headers(body, at)) if body[at] else _NO_HEADERS
+            headers = (yield from _read_schema_headers(body, at)) if body[at] else _NO_HEADERS
             for part in parts:
                 try:
                     if (data := key if part == "key" else value) is not None:
@@ -67,10 +67,10 @@ def _validate_records(
     return rejected_records_error(InvalidRecordError, named, refused, number) if refused else None
 
 
-def _schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | None]]:
+def _read_schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | None]]:
     """The last header for each part, as Confluent's consumers take it."""
     found = {}
-    count, at = get_varint(body, at)
+    count, at = read_zigzag_varint(body, at)
     for done in range(1, count + 1):
         name, at = _read_length_prefixed(body, at)
         value, at = _read_length_prefixed(body, at)
@@ -83,5 +83,5 @@ def _schema_headers(body: memoryview, at: int) -> Steps[dict[str, memoryview | N
 
 def _read_length_prefixed(body: memoryview, at: int) -> tuple[memoryview | None, int]:
     """The bytes behind the length at this position, and their end. ``iter_record_pages`` has checked the lengths."""
-    size, at = get_varint(body, at)
+    size, at = read_zigzag_varint(body, at)
     return (None, at) if size < 0 else (body[at : at + size], at + size)

@@ -16,7 +16,7 @@ NAME_MAX = 249
 _NAME = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
 
-def check_name(name: str) -> None:
+def validate_topic_name(name: str) -> None:
     """Kafka's rule for a topic's name; raises ``InvalidTopicError`` with the rule that is broken."""
     if not name:
         raise InvalidTopicError("Topic name is invalid: it is empty")

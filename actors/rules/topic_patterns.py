@@ -47,10 +47,10 @@ class Patterns:
             self._topics, self._found = topics, {}
         found = self._found.get(pattern)
         if found is None:
-            found = self._found[pattern] = self._match(pattern, topics)
+            found = self._found[pattern] = self._compute_matching_topics(pattern, topics)
         return found
 
-    def _match(self, pattern: str, topics: Collection[str]) -> frozenset[str]:
+    def _compute_matching_topics(self, pattern: str, topics: Collection[str]) -> frozenset[str]:
         for _ in self.match_new_topics(pattern, topics):
             pass
         return frozenset(filter(self._seen.get(pattern, {}).get, topics))

@@ -20,6 +20,6 @@ STATE_NAMES = (
 LAST_EPOCH = 32_766
 
 
-def transactions_socket(topic_id: str, partition: int) -> str:
+def transactions_socket_name(topic_id: str, partition: int) -> str:
     """The name of the socket of this partition's TransactionCoordinator."""
     return f"transactions-{topic_id}-{partition}"

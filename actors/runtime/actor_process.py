@@ -38,7 +38,7 @@ from .process.garbage import GarbageCollector
 from .process.supervisor_lane import SupervisorEnd
 from .process.thespian_traps import restore_fault_signals
 from .process.thespian_types import Actor
-from .shell import shell_class
+from .shell import load_shell_class
 from .specs import ActorSpec
 from .system import System
 
@@ -48,7 +48,7 @@ SWITCH_INTERVAL_S = 0.0005
 DESCRIPTORS = 4_096
 
 
-def _reserve_descriptors(any_open: int) -> None:
+def _grow_descriptor_table(any_open: int) -> None:
     """Let the table of descriptors grow now. Once the process has threads, each doubling stops it for milliseconds."""
     with contextlib.suppress(OSError):
         highest = min(DESCRIPTORS, resource.getrlimit(resource.RLIMIT_NOFILE)[0]) - 1
@@ -66,7 +66,7 @@ class ActorProcess(Actor):
         assert requirements is not None
         self._spec = ActorSpec.decode(requirements["spec"])
         self._signals, waker = host.open_wakeup_pipe()
-        _reserve_descriptors(self._signals)
+        _grow_descriptor_table(self._signals)
         self._loop = new_loop()
         self._stopping = False
         restore_fault_signals()
@@ -75,10 +75,10 @@ class ActorProcess(Actor):
         # sleeps on if the signal goes to another thread, or comes just before this one falls asleep.
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         signal.signal(signal.SIGTERM, lambda *_: None)
-        self._set_identity()
-        threading.Thread(target=self._run, name="loop", daemon=True).start()
+        self._set_process_identity()
+        threading.Thread(target=self._run_event_loop, name="loop", daemon=True).start()
 
-    def _set_identity(self) -> None:
+    def _set_process_identity(self) -> None:
         """Give the process the spec's identity: in log lines, in its title and on lanes."""
         set_up_logging(Config.decode(self._spec.config).log, self._spec.actor)
         host.set_process_title(self._spec.process_title)
@@ -89,18 +89,18 @@ class ActorProcess(Actor):
 
     # Loop thread
 
-    def _run(self) -> None:
+    def _run_event_loop(self) -> None:
         loop = self._loop
         asyncio.set_event_loop(loop)
         loop.set_exception_handler(self._on_loop_error)
         try:
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._on_supervisor_message)
             config = Config.decode(self._spec.config)
-            pool.limit = config.memory_budget().free_buffer_bytes(reserve.worker_count(config))
+            pool.limit = config.memory_budget().free_buffer_bytes(reserve.max_worker_count(config))
             path, tls = socket_path(self._spec.run_dir, self._spec.process_socket_name), ClusterTls.from_config(config)
             lane_table = reserve.retry_on_full_disk(config.node.data_dir, lambda: LaneTable(loop, path, tls))
             system = System(loop, config, lane_table)
-            self._shell = shell_class(self._spec.kind)(self._spec, system, supervisor.send)
+            self._shell = load_shell_class(self._spec.kind)(self._spec, system, supervisor.send)
             self._shell.debug_requests = DebugRequests(self._shell)
             self._shell.spawn(self._shell.start_and_report())
             loop.add_reader(self._signals, self._on_signals)
@@ -117,7 +117,7 @@ class ActorProcess(Actor):
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception") or RuntimeError(context.get("message"))
-        self._shell.fail(error)
+        self._shell.log_error_and_exit(error)
 
     def _on_signals(self) -> None:
         if signal.SIGTERM in os.read(self._signals, 4096) and not self._stopping:

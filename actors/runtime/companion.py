@@ -12,7 +12,7 @@ from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError
 from ..lanes.kept_lane import dial_until_accepted
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, RefusedError, socket_path
 from ..lanes.suspicion import Suspicion
-from ..messages import Message, leader_socket
+from ..messages import Message, leader_socket_name
 from ..messages.exit_codes import EXIT_LOST
 from .cluster.limit_reports import LimitReports
 from .shell import Shell
@@ -54,11 +54,11 @@ class CompanionShell(Shell):
         """When the start is given up. The time counts from the first dial."""
         return self.loop.time() + START_S
 
-    async def dial_partition(self) -> Lane:
+    async def dial_partition_leader(self) -> Lane:
         """A lane to the leader beside which this actor lives."""
-        return await self.dial(leader_socket(self.spec.topic_id, self.spec.partition))
+        return await self.dial_same_epoch_actor(leader_socket_name(self.spec.topic_id, self.spec.partition))
 
-    async def dial(self, name: str, on_message: OnMessage | None = None) -> Lane:
+    async def dial_same_epoch_actor(self, name: str, on_message: OnMessage | None = None) -> Lane:
         """A lane to the actor behind that socket, once that actor has this leader epoch.
 
         This actor ends when that lane closes.
@@ -97,11 +97,11 @@ class CompanionShell(Shell):
         log.log(logging.INFO if usual else logging.WARNING, "%s ends: %s", self.spec.actor, reason)
         self.system.exit(EXIT_LOST)
 
-    def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
+    def log_error_and_exit(self, error: BaseException, *, starting: bool = False) -> NoReturn:
         """A leader that resigns or ends during a request is no failure of its companion."""
         if isinstance(error, LaneError):
             self.on_leader_lost(str(error), error)
-        super().fail(error, starting=starting)
+        super().log_error_and_exit(error, starting=starting)
 
     async def request_or_exit(self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
         """The answer to a request of the start. The actor ends if no answer comes."""

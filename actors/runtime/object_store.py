@@ -19,7 +19,7 @@ from logeion.tiering.s3 import NO_EXTRA, Access, Keys, S3Store
 from logeion.tiering.stores import ObjectStore, StoreError
 from logeion.wire.errors import ConfigError
 
-from ..lanes.watched import read_file
+from ..lanes.watched import read_configured_file
 from ..settings.tiering import TieringSection
 
 ACCESS_KEY, SECRET_KEY, TOKEN = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
@@ -27,7 +27,7 @@ CHECK_MS = 10_000
 _ASSIGNMENT = re.compile(r"""(?i)\s*(?:export +)?(?P<name>AWS_\w+)\s*=\s*(["']?)(?P<value>.*?)\2(?:\s+(?:#.*)?)?""")
 
 
-def open_store(settings: TieringSection) -> ObjectStore:
+def create_object_store(settings: TieringSection) -> ObjectStore:
     """The store. This does no I/O, so each fault shows as the ``StoreError`` of a request."""
     timeout_s = settings.timeout_ms / 1000
     if settings.url.startswith("file://"):
@@ -43,11 +43,11 @@ def check_store_settings(settings: TieringSection) -> None:
         _load_s3_access(settings)
 
 
-def check_store(settings: TieringSection) -> None:
+def probe_object_store(settings: TieringSection) -> None:
     """Write, read and delete one small object. Raises ``ConfigError``. The process must not fork afterwards."""
     check_store_settings(settings)
     try:
-        asyncio.run(probe(open_store(replace(settings, timeout_ms=min(settings.timeout_ms, CHECK_MS)))))
+        asyncio.run(probe(create_object_store(replace(settings, timeout_ms=min(settings.timeout_ms, CHECK_MS)))))
     except StoreError as error:
         raise ConfigError(f"tiering.url: {error}") from None
 
@@ -57,7 +57,7 @@ def _load_s3_access(settings: TieringSection) -> Access:
     if settings.keys_file:
         where = f"tiering.keys_file {settings.keys_file}"
         keys = _parse_credentials(
-            _parse_env_file(read_file("tiering.keys_file", settings.keys_file, secret=True), where), where
+            _parse_env_file(read_configured_file("tiering.keys_file", settings.keys_file, secret=True), where), where
         )
     elif os.environ.get(ACCESS_KEY) or os.environ.get(SECRET_KEY):
         keys = _parse_credentials(os.environ, "the environment")
@@ -66,7 +66,7 @@ def _load_s3_access(settings: TieringSection) -> Access:
             f"there are no keys for {settings.url}: set tiering.keys_file, or {ACCESS_KEY} and {SECRET_KEY}; "
             "or set tiering.cloud_keys to ask the cloud's metadata service"
         )
-    authorities = read_file("tiering.ca_file", settings.ca_file) if settings.ca_file else b""
+    authorities = read_configured_file("tiering.ca_file", settings.ca_file) if settings.ca_file else b""
     return Access(keys, settings.endpoint.rstrip("/"), settings.region, authorities)
 
 

@@ -84,7 +84,9 @@ class ResidentSystem(System):
                 done()
 
         for share in self._threads:
-            running += not share.abandon(lambda: self._process.call_soon_threadsafe(on_pending_work_done))
+            running += not share.cancel_and_notify_when_idle(
+                lambda: self._process.call_soon_threadsafe(on_pending_work_done)
+            )
         abandon(on_pending_work_done)
 
 
@@ -147,7 +149,7 @@ class Resident:
         if self._shell is not None:
             self.loop.enter(self._shell.move_to_other_worker)
 
-    def crash(self) -> None:
+    def kill(self) -> None:
         """End the actor at once, as SIGKILL ends a process."""
         self._terminate(KILLED)
 
@@ -155,7 +157,7 @@ class Resident:
         if self._shell is None:
             log.critical("actor ends actor=%s error=%s", self.spec.actor, error, exc_info=error)
             self.system.exit(EXIT_CRASH)
-        self._shell.fail(error)
+        self._shell.log_error_and_exit(error)
 
     def _terminate(self, status: int) -> None:
         if not self.ending:

@@ -59,7 +59,7 @@ class SharedMetadata:
         self._asking = False
 
     @cached_property
-    def partitions(self) -> dict[str, tuple[str, int]]:
+    def topic_ids_and_partition_counts(self) -> dict[str, tuple[str, int]]:
         """Name to (id, number of partitions) of every topic that is not internal. No reader may change it."""
         return {
             topic.name: (topic.topic_id, len(topic.partitions))

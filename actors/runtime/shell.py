@@ -26,7 +26,7 @@ from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
-from .faults.debug_requests import Asked, DebugRequests, crash
+from .faults.debug_requests import Asked, DebugRequests, raise_injected_crash
 from .specs import ActorSpec
 from .system import System
 
@@ -44,7 +44,7 @@ RESTORE = (
 
 
 @lru_cache(maxsize=8)
-def _node_socket(run_dir: Path) -> Path:
+def _node_socket_path(run_dir: Path) -> Path:
     return socket_path(run_dir, "node")
 
 
@@ -93,7 +93,7 @@ class Shell(Component):
         try:
             await self.start()
         except Exception as error:
-            self.fail(error, starting=True)
+            self.log_error_and_exit(error, starting=True)
         self.serves = True
         self.report_state("running")
 
@@ -104,7 +104,7 @@ class Shell(Component):
             if self.serves:
                 await self.stop()
         except Exception as error:
-            self.fail(error)
+            self.log_error_and_exit(error)
         self.system.exit(0)
 
     async def start(self) -> None:
@@ -141,7 +141,7 @@ class Shell(Component):
         self._state = m.StateChanged(state=state, cause=cause, epoch=self._state.epoch)
         self.send_to_node(self._state)
 
-    def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
+    def log_error_and_exit(self, error: BaseException, *, starting: bool = False) -> NoReturn:
         """Log the error, and end the actor.
 
         The exit code says whether another start may help. A bad configuration would fail the next start too, and so
@@ -167,7 +167,7 @@ class Shell(Component):
         """Do this to an actor of this process; False if it is not here. Node kills and pauses a process by signals."""
         if (message.actor, message.how) != (self.spec.actor, "crash"):
             return False
-        self.loop.call_soon(crash)
+        self.loop.call_soon(raise_injected_crash)
         return True
 
     def disconnect_clients(self, reason: str) -> None:
@@ -181,7 +181,7 @@ class Shell(Component):
 
     def connect_to_node(self) -> None:
         """Keep a lane to Node, and dial again each time Node restarts."""
-        dial = partial(self.system.dial, _node_socket(self.spec.run_dir))
+        dial = partial(self.system.dial, _node_socket_path(self.spec.run_dir))
         self._kept = KeptLane(
             self.loop,
             dial,
@@ -213,7 +213,7 @@ class Shell(Component):
 
 
 @cache
-def shell_class(kind: str) -> type[Shell]:
+def load_shell_class(kind: str) -> type[Shell]:
     """The shell of this kind of actor. Its module is imported now, if it was not before."""
     shell: type[Shell] = pkgutil.resolve_name(KINDS[kind].shell)
     return shell

@@ -7,7 +7,7 @@ import os
 import signal
 from collections.abc import Iterable
 
-from logeion.host import descendants
+from logeion.host import pids_with_descendants
 
 
 def send_signal(pids: Iterable[int], number: int) -> None:
@@ -22,7 +22,7 @@ def send_signal(pids: Iterable[int], number: int) -> None:
 def freeze_process_tree(root: int) -> list[int]:
     """Suspend this process and all below it, also those that are forked meanwhile. The caller itself runs on."""
     frozen: list[int] = []
-    while fresh := [pid for pid in descendants([root]) if pid not in frozen and pid != os.getpid()]:
+    while fresh := [pid for pid in pids_with_descendants([root]) if pid not in frozen and pid != os.getpid()]:
         send_signal(fresh, signal.SIGSTOP)
         frozen += fresh
     return frozen

@@ -66,7 +66,7 @@ class _OfPartition(ActorSpec, frozen=True, kw_only=True):
     configs: dict[str, str] = {}
 
     @property
-    def directory(self) -> str:
+    def log_directory(self) -> str:
         """Where the partition's log is."""
         return f"{self.data_dir}/{self.topic}-{self.partition}"
 

@@ -110,8 +110,8 @@ class System:
         on_message: OnMessage | None = None,
         on_closed: OnClosed | None = None,
     ) -> Lane:
-        """A lane to an actor of another host. Raises as ``cluster_port.connect_host`` does, and ``ConfigError``."""
-        sock = await cluster_port.connect_host(
+        """A lane to an actor of another host. Raises as ``cluster_port.connect_and_authenticate`` does, and ``ConfigError``."""
+        sock = await cluster_port.connect_and_authenticate(
             self.loop, host, port, target, secret=self.cluster_secret(), tls=self.cluster_tls()
         )
         if self.lane_table is None:
@@ -158,9 +158,9 @@ class System:
 
     def open_object_store(self) -> ObjectStore:
         """A new client of the store that ``tiering.url`` names. A process that uses it must never fork."""
-        from .object_store import open_store
+        from .object_store import create_object_store
 
-        return open_store(self._config.tiering)
+        return create_object_store(self._config.tiering)
 
     @cached_property
     def pacer(self) -> Pacer:

@@ -121,9 +121,9 @@ def advertised_address(listener: Listener) -> str:
     scheme, mark, address = text.partition("://")
     if not mark:
         return text
-    if scheme.upper() not in (listener.label, listener.protocol):
+    if scheme.upper() not in (listener.effective_name, listener.protocol):
         raise ValueError(
-            f"{text!r} is for {scheme}, but the listener is {listener.label}; "
+            f"{text!r} is for {scheme}, but the listener is {listener.effective_name}; "
             "set its protocol or name, or write HOST:PORT"
         )
     return address.removesuffix("/") or text

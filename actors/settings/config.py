@@ -87,7 +87,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         """The limit of workers for a node that may use the given cores and bytes. One core is left to the Gateway."""
         return self.node.workers or max(1, min(cores - 1, cores if memory is None else memory // WORKER_BYTES))
 
-    def with_gateways(self, nodes: int = 1) -> Config:
+    def with_gateway_count(self, nodes: int = 1) -> Config:
         """The same settings with a number of Gateways, if this host runs the given number of nodes.
 
         Gateways take a good third of a node's CPU time. macOS would give all connections to one of them.
@@ -98,7 +98,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         node = msgspec.structs.replace(self.node, gateways=self.node.gateways or default)
         return msgspec.structs.replace(self, node=node)
 
-    def with_memory(self, nodes: int = 1) -> Config:
+    def with_memory_budget(self, nodes: int = 1) -> Config:
         """The same settings with a memory budget, if this host runs the given number of nodes."""
         machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
         default = min(this_host.cpu_and_memory_limits()[1] or machine, machine) // nodes
@@ -130,9 +130,9 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def runs_actor_kind(self, kind: str) -> bool:
         """Whether this node may have actors of this kind."""
-        return not KINDS[kind].optional or bool(getattr(self, kind).on)
+        return not KINDS[kind].optional or bool(getattr(self, kind).is_enabled)
 
-    def registry_bind(self) -> list[str]:
+    def registry_bind_addresses(self) -> list[str]:
         """The addresses at which the registry listens."""
         return self.registry.bind or self.listeners.bind
 
@@ -143,20 +143,22 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def registry_needs_login(self) -> bool:
         """Whether the registry asks its clients who they are. It does if any listener does."""
-        asks = any(listener.uses_sasl or listener.client_auth == "required" for listener in self.listeners.all())
+        asks = any(
+            listener.uses_sasl or listener.client_auth == "required" for listener in self.listeners.all_listeners()
+        )
         return asks and not self.registry.anonymous
 
     def registry_url(self, host: str = "") -> str:
         """The registry's address for a client that reaches this node at ``host``; empty while the registry is off."""
         if self.registry.port is None:
             return ""
-        bound = self.registry_bind()
+        bound = self.registry_bind_addresses()
         if not host or (self.registry.bind and not any(map(is_wildcard_host, bound))):
             host = "localhost" if is_wildcard_host(bound[0]) else bound[0]
         address = parse_address(self.registry.advertise or host, self.registry.port)
         return f"{'https' if self.registry_cert_file() else 'http'}://{format_address(*address)}"
 
-    def voters(self) -> dict[int, tuple[str, int]]:
+    def voter_addresses(self) -> dict[int, tuple[str, int]]:
         """The voters of the metadata quorum: node id to host and cluster port; empty for a single node."""
         return dict(map(parse_voter, self.cluster.voters))
 
@@ -170,4 +172,4 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             return "", 0
         if cluster.advertise:
             return parse_address(cluster.advertise, cluster.port)
-        return self.voters().get(self.node.id, (cluster.bind, cluster.port))
+        return self.voter_addresses().get(self.node.id, (cluster.bind, cluster.port))

@@ -8,7 +8,7 @@ import stat
 from collections.abc import Mapping
 
 from .config import Config
-from .kafka_variables import find_security_variables, find_variables
+from .kafka_variables import find_security_variables, variable_names_by_setting
 
 # The Dockerfile sets this variable to the path of its volume.
 VOLUME = "LOGEION_IMAGE_VOLUME"
@@ -40,28 +40,32 @@ def find_properties_files() -> list[str]:
     return [path for path in PROPERTIES_FILES if os.path.isfile(path)]
 
 
-def find_kafka_security(environment: Mapping[str, str]) -> list[str]:
+def find_kafka_security_sources(environment: Mapping[str, str]) -> list[str]:
     """The variables that ask for security, or else the mounted files that do. An unreadable file counts."""
     return find_security_variables(environment) or [
-        path for path in find_properties_files() if _has_security(path, environment)
+        path for path in find_properties_files() if _file_requests_security(path, environment)
     ]
 
 
-def _has_security(path: str, environment: Mapping[str, str]) -> bool:
+def _file_requests_security(path: str, environment: Mapping[str, str]) -> bool:
     try:
         with open(path, encoding="latin-1") as file:
             text = re.sub(r"\\\n[ \t]*", "", file.read(_PROPERTIES_BYTES_MAX))
     except OSError:
         return True
     pairs = re.findall(r"^[ \t]*([\w.-]+)[ \t=:]+(.*)", text.replace("\\", ""), re.MULTILINE)
-    pairs += [(setting, environment[name]) for setting, name in find_variables(environment).items()]
+    pairs += [(setting, environment[name]) for setting, name in variable_names_by_setting(environment).items()]
     return bool(find_security_variables({f"KAFKA_{setting}": value for setting, value in pairs}))
 
 
 def list_security_warnings(config: Config) -> list[str]:
     """A warning for the log and for health, if Kafka's settings ask for security and the node is open."""
-    names = find_kafka_security(os.environ) if os.environ.get(VOLUME) else []
-    ports = [str(each.port) for each in config.listeners.all() if not each.uses_sasl and each.client_auth != "required"]
+    names = find_kafka_security_sources(os.environ) if os.environ.get(VOLUME) else []
+    ports = [
+        str(each.port)
+        for each in config.listeners.all_listeners()
+        if not each.uses_sasl and each.client_auth != "required"
+    ]
     if not names or not ports or (config.acls.enabled and not config.acls.allow_if_no_acl):
         return []
     return [

@@ -24,13 +24,13 @@ def group_defaults(node: GroupsSection) -> dict[str, int]:
     return {key: getattr(node, field) for key, field in OF_A_GROUP.items()}
 
 
-def settings_for(node: GroupsSection, configs: Mapping[str, str]) -> GroupsSection:
+def effective_group_settings(node: GroupsSection, configs: Mapping[str, str]) -> GroupsSection:
     """The node's settings with what was set on one group put over them."""
     own = {OF_A_GROUP[key]: int(value) for key, value in configs.items() if key in OF_A_GROUP}
     return replace(node, **own) if own else node
 
 
-def group_ranges(node: GroupsSection) -> dict[str, tuple[int, int]]:
+def group_setting_ranges(node: GroupsSection) -> dict[str, tuple[int, int]]:
     """The lowest and the highest value that a group may set. A default below Kafka's range widens that range."""
     ranges = {
         "share.record.lock.duration.ms": (

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from logeion.log.config import TOPIC_CONFIGS
 
-from .kafka_names import KAFKA_SETTINGS, Equivalent, find_equivalent, to_dotted_name
+from .kafka_names import KAFKA_SETTINGS, Equivalent, find_equivalent_setting, to_dotted_name
 
 # Kafka's clients have settings that begin so, too.
 _ALSO_OF_CLIENTS = (
@@ -46,7 +46,7 @@ def node_setting_hint(name: str, value: object) -> str:
         key, value = next(iter(value.items()))
         name = f"{name}.{key}"
     for known in (to_dotted_name(name), to_dotted_name(name).partition(".")[2]):
-        if row := Equivalent(known) if known in TOPIC_CONFIGS else find_equivalent(known):
+        if row := Equivalent(known) if known in TOPIC_CONFIGS else find_equivalent_setting(known):
             return f"; {known} is Kafka's name: {format_advice(row, str(value))}"
     return ""
 
@@ -57,7 +57,7 @@ def topic_setting_hint(name: str, value: str | None = None) -> str:
     The nearest spelling alone would delete records: for log.retention.ms it is local.retention.ms, and for
     log.retention.hours it has another unit.
     """
-    if (row := find_equivalent(name)) and not row.is_topic_config:
+    if (row := find_equivalent_setting(name)) and not row.is_topic_config:
         return f"; in Kafka it is a setting of brokers: {format_advice(row, value)}"
     if row and row.note:
         return f"; {format_advice(row, value, to_node=False)}"
@@ -89,7 +89,7 @@ def dynamic_broker_config_hint(name: str, value: str | None, *, of_node: bool) -
     restart = "in each node's file or LOGEION_… environment, and restart the node"
     if of_node:
         return f"set it {restart}"
-    row = Equivalent(name) if name in TOPIC_CONFIGS else find_equivalent(name)
+    row = Equivalent(name) if name in TOPIC_CONFIGS else find_equivalent_setting(name)
     if row is None:
         return "Logeion has no such setting"
     if not row.is_topic_config:
@@ -107,7 +107,7 @@ def ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
         if (name.startswith("KAFKA_") or (name.startswith("LOGEION_") and "__" not in name))
         # For a service such as kafka-zookeeper, Kubernetes sets variables itself.
         and not re.search(r"_SERVICE_|(?<!_ADVERTISED)_PORT(_|$)", name)
-        and (row := find_equivalent(name))
+        and (row := find_equivalent_setting(name))
     }
     if all(to_dotted_name(name).startswith(_ALSO_OF_CLIENTS) for name in rows):
         return []

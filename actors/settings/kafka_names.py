@@ -170,7 +170,7 @@ def to_dotted_name(name: str) -> str:
     return re.sub(r"^(kafka\.cfg|kafka|logeion)\.", "", re.sub(r"[._-]+", ".", name[:200].lower()))
 
 
-def find_equivalent(name: str) -> Equivalent | None:
+def find_equivalent_setting(name: str) -> Equivalent | None:
     """None if this is no broker setting of Kafka's that the table knows."""
     name = to_dotted_name(name)
     matching = (row for pattern, row in KAFKA_SETTINGS.items() if "*" in pattern and fnmatchcase(name, pattern))

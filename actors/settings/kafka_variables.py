@@ -10,9 +10,9 @@ import msgspec
 from logeion.wire.errors import ConfigError
 
 from .addresses import format_address, is_wildcard_host, parse_address
-from .kafka_names import find_equivalent, to_dotted_name
+from .kafka_names import find_equivalent_setting, to_dotted_name
 from .listeners import Listener
-from .loading import PREFIX, Loaded, load
+from .loading import PREFIX, Loaded, load_config
 from .translation import translate_settings
 
 _BOUND, _ADVERTISED = "listeners", "advertised.listeners"
@@ -23,7 +23,7 @@ _OF_BITNAMI = ("KAFKA_CFG_ADVERTISED_LISTENERS", "KAFKA_CFG_ZOOKEEPER_CONNECT", 
 _SECURITY = re.compile(r"\b(sasl|ssl|tls)\b|^client\.(users|passwords)$")
 
 
-def find_variables(environment: Mapping[str, str]) -> dict[str, str]:
+def variable_names_by_setting(environment: Mapping[str, str]) -> dict[str, str]:
     """The name of the variable for each of Kafka's settings. Bitnami's KAFKA_CFG_… wins."""
     names = sorted(environment, key=lambda name: (name.startswith("KAFKA_CFG_"), name))
     return {to_dotted_name(name): name for name in names if name.startswith("KAFKA_") and environment[name].strip()}
@@ -33,32 +33,32 @@ def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[st
     """Settings with only these defaults, and the variables that were read. A bad value gets a warning."""
     valid: dict[str, str] = {}
     names, warnings = [], []
-    for name in find_variables(environment).values():
-        row = find_equivalent(name)
+    for name in variable_names_by_setting(environment).values():
+        row = find_equivalent_setting(name)
         # One node can have only one replica, so the replication factor is left out.
         if row and (row.is_topic_config or row.ours in ("topics.partitions", "topics.auto_create")):
             names.append(name)
             given = {name: environment[name].strip()}
             try:
-                _load_translated(given)
+                _load_translated_settings(given)
                 valid |= given
             except ConfigError as error:
                 warnings.append(f"{name} has no effect: {str(error).partition(': ')[2]}")
-    loaded = _load_translated(valid)
+    loaded = _load_translated_settings(valid)
     loaded.warnings.extend(warnings)
     return loaded, names
 
 
-def _load_translated(given: Mapping[str, str]) -> Loaded:
+def _load_translated_settings(given: Mapping[str, str]) -> Loaded:
     settings, warnings = translate_settings(given)
-    loaded = load(environment={PREFIX + key.replace(".", "__").upper(): text for key, text in settings.items()})
+    loaded = load_config(environment={PREFIX + key.replace(".", "__").upper(): text for key, text in settings.items()})
     loaded.warnings.extend(warnings)
     return loaded
 
 
-def find_open_authorizer(environment: Mapping[str, str]) -> list[str]:
+def find_permissive_authorizer_vars(environment: Mapping[str, str]) -> list[str]:
     """The variables that turn on Kafka's own authorizer, if it allows everything that has no ACL."""
-    names = [find_variables(environment).get(setting, "") for setting in (_AUTHORIZER, _ALLOWS)]
+    names = [variable_names_by_setting(environment).get(setting, "") for setting in (_AUTHORIZER, _ALLOWS)]
     kind, allows = (environment.get(name, "").strip() for name in names)
     is_kafkas = kind.rpartition(".")[2] in ("StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer")
     return names if is_kafkas and allows.lower() == "true" else []
@@ -66,9 +66,9 @@ def find_open_authorizer(environment: Mapping[str, str]) -> list[str]:
 
 def find_security_variables(environment: Mapping[str, str]) -> list[str]:
     """The variables that make Kafka encrypt, authenticate or authorise its clients, and have no translation."""
-    variables = find_variables(environment)
-    mapped = {"PLAINTEXT": "PLAINTEXT", **_read_table(environment, _PROTOCOLS)}
-    found: list[str] = [] if find_open_authorizer(environment) else [_AUTHORIZER]
+    variables = variable_names_by_setting(environment)
+    mapped = {"PLAINTEXT": "PLAINTEXT", **_read_map_setting(environment, _PROTOCOLS)}
+    found: list[str] = [] if find_permissive_authorizer_vars(environment) else [_AUTHORIZER]
     is_plain = []
     for setting in (_BOUND, _ADVERTISED):
         for name in _read_client_addresses(environment, setting):
@@ -83,7 +83,9 @@ def find_security_variables(environment: Mapping[str, str]) -> list[str]:
 
 def read_listeners(environment: Mapping[str, str]) -> list[Listener]:
     """The listeners for clients, without their security. Raises ``ConfigError`` if they cannot be translated."""
-    if any(len(_read_list(environment, f"controller.quorum.{key}")) > 1 for key in ("voters", "bootstrap.servers")):
+    if any(
+        len(_read_list_setting(environment, f"controller.quorum.{key}")) > 1 for key in ("voters", "bootstrap.servers")
+    ):
         raise ConfigError("they are for a cluster, but this node runs alone. Use `logeion generate compose`")
     bound, advertised = (_read_client_addresses(environment, setting) for setting in (_BOUND, _ADVERTISED))
     # Without listeners, Bitnami's image has Kafka's default. The other images listen at the advertised ports.
@@ -112,15 +114,15 @@ def _split_address(name: str, address: str) -> tuple[str, int]:
 
 
 def _read_client_addresses(environment: Mapping[str, str], setting: str) -> dict[str, str]:
-    controllers = list(_read_table(environment, _CONTROLLERS)) or ["CONTROLLER"]
-    return {name: text for name, text in _read_table(environment, setting).items() if name not in controllers}
+    controllers = list(_read_map_setting(environment, _CONTROLLERS)) or ["CONTROLLER"]
+    return {name: text for name, text in _read_map_setting(environment, setting).items() if name not in controllers}
 
 
-def _read_table(environment: Mapping[str, str], setting: str) -> dict[str, str]:
-    pairs = (item.partition(":") for item in _read_list(environment, setting))
+def _read_map_setting(environment: Mapping[str, str], setting: str) -> dict[str, str]:
+    pairs = (item.partition(":") for item in _read_list_setting(environment, setting))
     return {name.strip().upper(): value.strip() for name, _, value in pairs}
 
 
-def _read_list(environment: Mapping[str, str], setting: str) -> list[str]:
-    text = environment.get(find_variables(environment).get(setting, ""), "")
+def _read_list_setting(environment: Mapping[str, str], setting: str) -> list[str]:
+    text = environment.get(variable_names_by_setting(environment).get(setting, ""), "")
     return [item for item in map(str.strip, text.split(",")) if item]

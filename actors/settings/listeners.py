@@ -43,7 +43,7 @@ class Listener(Section, frozen=True, kw_only=True):
     """Replaces ``sasl.mechanisms`` for this listener."""
 
     @property
-    def label(self) -> str:
+    def effective_name(self) -> str:
         """The name by which the nodes know this listener, in capitals as in Kafka."""
         return self.name.upper() or self.protocol
 
@@ -64,19 +64,19 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
     more: list[Listener] = []
     """Further listeners: a table ``[[listeners.more]]`` for each, with the other keys of this section."""
 
-    def all(self) -> list[Listener]:
+    def all_listeners(self) -> list[Listener]:
         """The first listener and the others."""
         return [self, *self.more]
 
     @property
-    def secured(self) -> bool:
+    def any_uses_tls_or_sasl(self) -> bool:
         """Whether any listener has TLS or SASL."""
-        return any(listener.protocol != "PLAINTEXT" for listener in self.all())
+        return any(listener.protocol != "PLAINTEXT" for listener in self.all_listeners())
 
     @property
-    def name_users_by_certificate(self) -> bool:
+    def any_takes_user_from_cert(self) -> bool:
         """Whether any listener takes a client's user from its certificate."""
-        return any(listener.client_auth != "none" and not listener.uses_sasl for listener in self.all())
+        return any(listener.client_auth != "none" and not listener.uses_sasl for listener in self.all_listeners())
 
     def listener_at_port(self, port: int) -> Listener:
         """The listener that has accepted a connection at this port."""

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from logeion.log.config import MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, is_true, validate
+from logeion.log.config import MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, is_true, parse_topic_config_value
 from logeion.wire.errors import ConfigError
 
 from . import as_typed, hints
@@ -38,7 +38,7 @@ class Loaded(msgspec.Struct, frozen=True):
     obeys_kafka: bool = False  # whether the container image applies Kafka's variables
 
 
-def load(
+def load_config(
     file: Path | None = None,
     environment: Mapping[str, str] | None = None,
     flags: Mapping[str, object] | None = None,
@@ -59,7 +59,7 @@ def load(
         config = _apply_layer(config, origins, _read_toml_file(file), f"file {file}")
     for name, text in sorted((environment or {}).items()):
         section, _, key = name.removeprefix(PREFIX).lower().partition("__")
-        _check_underscores(name, text)
+        _check_env_var_underscores(name, text)
         if name.startswith(PREFIX) and key:
             config = _apply_layer(config, origins, {section: {key: text}}, f"environment {name}", texts=True)
     warnings = hints.ignored_variable_warnings(environment or {})
@@ -72,7 +72,7 @@ def load(
                 warnings.append(f"{origin} has no effect: a flag of the command sets {flag} to {given}")
     config = _strip_advertise_schemes(config, origins)
     _validate_semantics(config, origins)
-    own = config.voters().get(config.node.id)
+    own = config.voter_addresses().get(config.node.id)
     if own is not None and origins["cluster.port"] == "default":
         config = _apply_layer(config, origins, {"cluster": {"port": own[1]}}, origins["cluster.voters"])
     return Loaded(config, origins, warnings)
@@ -83,7 +83,7 @@ def all_setting_keys() -> list[tuple[str, str]]:
     return [(section, key) for section in Config.__struct_fields__ for key in _field_types(section)]
 
 
-def _check_underscores(name: str, text: str) -> None:
+def _check_env_var_underscores(name: str, text: str) -> None:
     """Refuse a variable that names a setting with the wrong underscores: it would be ignored without a word.
 
     Values like tcp://ADDRESS:PORT are let through: for a service ``logeion-http``, Kubernetes itself sets
@@ -181,7 +181,7 @@ def _strip_advertise_schemes(config: Config, origins: Mapping[str, str]) -> Conf
     """``config`` with HOST[:PORT] as each listener's ``advertise``. The protocol may come from another layer."""
     whole = msgspec.to_builtins(config)
     first = whole["listeners"]
-    for values, listener in zip([first, *first["more"]], config.listeners.all(), strict=True):
+    for values, listener in zip([first, *first["more"]], config.listeners.all_listeners(), strict=True):
         try:
             if listener.advertise:
                 values["advertise"] = as_typed.advertised_address(listener)
@@ -212,7 +212,7 @@ def _validate_semantics(config: Config, origins: Mapping[str, str]) -> None:
         try:
             if key not in TOPIC_CONFIGS:
                 raise ConfigError(hints.format_unknown_topic_config(key, value))
-            validate(key, value)
+            parse_topic_config_value(key, value)
             if key in MIRROR_CONFIGS or (key == TIERED and is_true(value)):
                 raise ConfigError(f"{key} belongs to one topic, and cannot be a default: remove it")
         except ConfigError as error:
@@ -242,10 +242,10 @@ def _validate_semantics(config: Config, origins: Mapping[str, str]) -> None:
         parse_address(config.registry.advertise or "localhost", 0)
     except ConfigError as error:
         raise ConfigError(f"{origins['registry.advertise']}: registry.advertise: {error}") from error
-    _check_cluster(config, origins)
+    _check_cluster_settings(config, origins)
 
 
-def _check_cluster(config: Config, origins: Mapping[str, str]) -> None:
+def _check_cluster_settings(config: Config, origins: Mapping[str, str]) -> None:
     cluster = config.cluster
 
     def setting_error(setting: str, cause: object) -> ConfigError:

@@ -23,14 +23,14 @@ class MemoryBudget:
     in_flight_bytes: int = 0
 
     @property
-    def request_bytes(self) -> int:
+    def max_in_flight_request_bytes(self) -> int:
         """The bytes of all requests in flight in one Gateway."""
         return max(min(self._share_per_gateway(8), 512 * MIB), self.in_flight_bytes)
 
     @property
     def connection_request_bytes(self) -> int:
         """The bytes of one connection's requests in flight. The connection leaves room for others."""
-        return self.in_flight_bytes or self.request_bytes // 4
+        return self.in_flight_bytes or self.max_in_flight_request_bytes // 4
 
     @property
     def loaded_fetch_bytes(self) -> int:

@@ -39,8 +39,8 @@ from logeion.log.config import (
 from logeion.wire.errors import KafkaError
 
 from ..metadata.image import CORDONED
-from ..rules.queue_settings import DEAD_LETTER_PREFIX, EARLIEST, KEYS, LATEST, QueueSettings, duration_ms
-from ..rules.topic_names import check_name
+from ..rules.queue_settings import DEAD_LETTER_PREFIX, EARLIEST, KEYS, LATEST, QueueSettings, parse_reset_duration_ms
+from ..rules.topic_names import validate_topic_name
 from ..rules.topic_patterns import compile_pattern
 from .log_levels import LEVELS, LOGGERS
 
@@ -158,7 +158,7 @@ BROKER_CONFIGS: dict[str, TopicConfig] = {
 
 
 def _check_offset_reset(value: Value) -> str:
-    known = value in (EARLIEST, LATEST) or duration_ms(str(value)) is not None
+    known = value in (EARLIEST, LATEST) or parse_reset_duration_ms(str(value)) is not None
     return "" if known else "must be earliest, latest, or a duration such as by_duration:PT1H"
 
 
@@ -166,7 +166,7 @@ def _check_dead_letter_topic(value: Value) -> str:
     if not value:
         return ""
     try:
-        check_name(str(value))
+        validate_topic_name(str(value))
     except KafkaError as error:
         return str(error)
     return "" if str(value).startswith(DEAD_LETTER_PREFIX) else f"the name must begin with {DEAD_LETTER_PREFIX}"

@@ -312,7 +312,7 @@ class RegistrySection(Section, frozen=True, kw_only=True):
     a node briefly holds two copies."""
 
     @property
-    def on(self) -> bool:
+    def is_enabled(self) -> bool:
         return self.port is not None
 
 

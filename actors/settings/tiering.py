@@ -43,7 +43,7 @@ class TieringSection(Section, frozen=True, kw_only=True):
     is read from the store at the same time."""
 
     @property
-    def on(self) -> bool:
+    def is_enabled(self) -> bool:
         return bool(self.url)
 
     def find_invalid_settings(self) -> Iterator[tuple[str, str]]:

@@ -10,7 +10,7 @@ from logeion.spelling import parse_key_value_pairs
 from logeion.wire.errors import ConfigError
 
 from .hints import format_advice
-from .kafka_names import KAFKA_SETTINGS, find_equivalent, to_dotted_name
+from .kafka_names import KAFKA_SETTINGS, find_equivalent_setting, to_dotted_name
 from .loading import all_setting_keys
 
 TOPIC_DEFAULTS = "topics.configs"
@@ -28,7 +28,7 @@ def translate_settings(given: Mapping[str, object]) -> tuple[dict[str, str], lis
         key, text = name.lower().replace("__", "."), _format_env_value(name, value)
         if key.removeprefix("logeion_") in own:
             settings[key.removeprefix("logeion_")] = text
-        elif not (row := find_equivalent(name)):
+        elif not (row := find_equivalent_setting(name)):
             settings[key] = text
             if "." not in key and key != "build":  # LOGEION_BUILD is the only variable without a section
                 warnings.append(f"{name} has no effect: Logeion has no such setting")
@@ -36,7 +36,7 @@ def translate_settings(given: Mapping[str, object]) -> tuple[dict[str, str], lis
             of_kafka.append((list(KAFKA_SETTINGS).index(to_dotted_name(name)), name, text, row))
         else:
             warnings.append(f"{name} has no effect: {row.note}")
-    defaults = _topic_defaults(settings) if any(row.is_topic_config for *_, row in of_kafka) else {}
+    defaults = _parse_topic_defaults(settings) if any(row.is_topic_config for *_, row in of_kafka) else {}
     for _, name, text, row in sorted(of_kafka):
         try:
             converted = row.convert(text)
@@ -50,7 +50,7 @@ def translate_settings(given: Mapping[str, object]) -> tuple[dict[str, str], lis
     return settings, warnings
 
 
-def _topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
+def _parse_topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     try:
         return parse_key_value_pairs(text) if (text := settings.get(TOPIC_DEFAULTS)) else {}
     except ValueError as error:

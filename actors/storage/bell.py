@@ -45,7 +45,7 @@ def partition_salt(topic_id: str, partition: int) -> int:
     return int.from_bytes(hashlib.blake2b(f"{topic_id}-{partition}".encode(), digest_size=7).digest())
 
 
-def state_stamp(salt: int, state: Advanced) -> int:
+def leader_state_hash(salt: int, state: Advanced) -> int:
     """The stamp of this state. The hash of integers is the same in all processes of a node."""
     return hash((salt, state.epoch, state.high_watermark, state.log_start, state.local_start, state.end))
 

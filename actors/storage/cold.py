@@ -1,7 +1,7 @@
 """Reads of data that is not in the page cache, kept out of the event loop.
 
 ``sendfile`` of such a range blocks the caller for as long as the disk takes. So the range is probed first
-(``Files.is_cached``). A few threads read what is missing, a bounded piece at a time. That leaves it in the page cache
+(``Files.is_in_page_cache``). A few threads read what is missing, a bounded piece at a time. That leaves it in the page cache
 for the ``sendfile`` that follows.
 """
 
@@ -43,7 +43,7 @@ class ColdReads:
 
     def uncached_slices(self, slices: Sequence[Range]) -> list[Range]:
         """The slices that are not wholly in the page cache."""
-        is_cached = self._files.is_cached
+        is_cached = self._files.is_in_page_cache
         return [piece for piece in slices if not is_cached(piece.fd, piece.position, piece.size)]
 
     def load_into_page_cache(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> None:
@@ -65,7 +65,7 @@ class ColdReads:
             return
         fd, at, size = pieces.pop()
         loop = self._system.loop
-        if self._files.is_cached(fd, at, size):
+        if self._files.is_in_page_cache(fd, at, size):
             loop.call_soon(self._load_next_piece, pieces, done)
             return
         future = threads.submit(self._files.load, fd, at, size)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
-from logeion.log.cleaner.compaction import compaction, is_due
+from logeion.log.cleaner.compaction import compaction, is_compaction_due
 from logeion.log.config import LONG_MAX
 from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
@@ -70,7 +70,7 @@ class Compaction(Component):
         self._jobs = jobs
         self._log = of
         self._is_replayed = of.store.directory.rpartition("/")[2].rpartition("-")[0] in REPLAYED_TOPICS
-        self._soon = self._has_long_history()
+        self._soon = self._active_segment_slows_replay()
         self._name = name
         self._now_ms = now_ms
         self._sync = sync
@@ -81,7 +81,7 @@ class Compaction(Component):
         self._measure_timer: asyncio.TimerHandle | None = None
 
     @property
-    def warning(self) -> str:
+    def backlog_warning(self) -> str:
         """What health says about this log; empty while compaction keeps up."""
         if not self._backlog.cannot_keep_up or not self._log.config.compact:
             return ""
@@ -91,32 +91,34 @@ class Compaction(Component):
         )
 
     @property
-    def busy(self) -> bool:
+    def is_running(self) -> bool:
         """Whether a compaction is under way."""
         return self._line is not None
 
     def schedule_next(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
         if self._log.config.compact and not self._log.is_suspended and self._line is None and self._timer is None:
-            self._timer = self.call_later(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.begin)
+            self._timer = self.call_later(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.start_now)
             self._soon = False
 
-    def begin(self) -> None:
+    def start_now(self) -> None:
         """Start a compaction now."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = None
         if self._line is None:
             self._line = Line(self.pacer, self.loop, background=True)
-            self._line.add(self._compact_if_due())
+            self._line.add_job(self._compact_if_due())
 
     def _compact_if_due(self) -> Steps[None]:
         try:
-            if self._has_long_history() and self._room() > 0:
+            if self._active_segment_slows_replay() and self._room() > 0:
                 self._log.roll()
                 self._soon = True
             # A check that finds no work must not keep the log from resting.
-            if self._log.fatal_error is not None or (self._may_fit_on_disk() and is_due(self._log, self._now_ms())):
+            if self._log.fatal_error is not None or (
+                self._may_fit_on_disk() and is_compaction_due(self._log, self._now_ms())
+            ):
                 self._backlog.on_compaction_due(self._log.size, self.loop.time())
                 self._measure_backlog(self._log.active_segment.base, self._log.active_segment.size)
                 with Claim("a map of keys") as claim:
@@ -140,8 +142,8 @@ class Compaction(Component):
         of, warned = self._log, self._backlog.cannot_keep_up
         appended = sum(of.segments[later].size for later in of.segments.irange(base)) - size
         self._backlog.on_growth_measured(max(appended, 0), self.loop.time())
-        if self.warning and not warned:
-            log.warning("%s", self.warning)
+        if self.backlog_warning and not warned:
+            log.warning("%s", self.backlog_warning)
         if self._line is not None:
             self.pacer.set_urgency(self._line, self._backlog.urgency)
         self._measure_timer = self.call_later(
@@ -171,7 +173,7 @@ class Compaction(Component):
 
         def queue_disk_job(resume: Callable[[], None]) -> None:
             step: Callable[[], Need] = partial(next, steps, None)
-            self._jobs.add("compaction", step, partial(on_job_done, resume), urgent=False, keeps_journal=True)
+            self._jobs.queue_job("compaction", step, partial(on_job_done, resume), urgent=False, keeps_journal=True)
 
         with closing(steps):
             for need in steps:
@@ -182,7 +184,7 @@ class Compaction(Component):
                     need = result
                 yield need
 
-    def _has_long_history(self) -> bool:
+    def _active_segment_slows_replay(self) -> bool:
         active = self._log.active_segment.size
         return self._is_replayed and active > max(REPLAYED_BYTES, self._log.size - active)
 

@@ -14,7 +14,7 @@ class EpochSync:
     """Queues the handle of ``StateFiles.draft_epoch_checkpoint``. After ``on_ended``, ``error`` is the result."""
 
     def __init__(self, log: Log, handle: SyncHandle, syncs: SharedSyncs, on_ended: Callable[[], object]) -> None:
-        self.device: int = log.store.files.identity(log.active_segment.fd)[0]
+        self.device: int = log.store.files.device_and_inode(log.active_segment.fd)[0]
         self.topic: str = log.store.directory.rpartition("-")[0]
         self.error: StorageError | None = None
         self._handle = handle
@@ -28,7 +28,7 @@ class EpochSync:
 
     def record_sync_result(self, job: Job) -> Callable[[], object]:
         """See ``shared_syncs.Waiting``."""
-        self._handle.discard()
+        self._handle.close_without_sync()
         on_ended, self._on_ended, self.error = self._on_ended, None, job.error
         assert on_ended is not None
         return on_ended

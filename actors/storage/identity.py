@@ -30,17 +30,17 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def load_or_create(data_dir: Path, node: int, fresh_directory_id: str, files: Files | None = None) -> Identity:
-    """The identity in this data directory; if there is none, a new one is written. Raises like ``read`` and
-    ``save``."""
+    """The identity in this data directory; if there is none, a new one is written. Raises like ``read_identity`` and
+    ``save_identity``."""
     files = files or Files()
-    found = read(data_dir, node, files)
+    found = read_identity(data_dir, node, files)
     if found is None:
         found = Identity(node=node, directory_id=fresh_directory_id)
-        save(data_dir, found, files)
+        save_identity(data_dir, found, files)
     return found
 
 
-def read(data_dir: Path, node: int, files: Files | None = None) -> Identity | None:
+def read_identity(data_dir: Path, node: int, files: Files | None = None) -> Identity | None:
     """The identity in this data directory; None if there is no file.
 
     Raises ``ConfigError`` for the data of another node or a newer format, ``StorageError`` for an unreadable file.
@@ -83,7 +83,7 @@ def adopt_cluster_id(data_dir: Path, identity: Identity, cluster_id: str, files:
             "this directory was put together from two"
         )
     identity = msgspec.structs.replace(identity, cluster_id=cluster_id)
-    save(data_dir, identity, files or Files())
+    save_identity(data_dir, identity, files or Files())
     return identity
 
 
@@ -95,7 +95,7 @@ def format_properties(identity: Identity) -> str:
     )
 
 
-def save(data_dir: Path, identity: Identity, files: Files) -> None:
+def save_identity(data_dir: Path, identity: Identity, files: Files) -> None:
     """Write the file, durably; raises ``StorageError``."""
     path = data_dir / NAME
     try:

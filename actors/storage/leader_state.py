@@ -37,13 +37,13 @@ DEFERRED: Final = 4
 READ_ATTEMPTS: Final = 5
 
 
-def encode(state: Advanced, deferred: bool = False) -> bytes:
+def encode_state(state: Advanced, deferred: bool = False) -> bytes:
     """The file's content. Its size is fixed, so that it can be overwritten in place."""
     body = _STATE.pack(DEFERRED if deferred else VERSION, *astuple(state))
     return body + _CRC.pack(fastcrc.crc32.iscsi(body))
 
 
-def decode(data: bytes) -> Advanced | None:
+def decode_state(data: bytes) -> Advanced | None:
     """The state from the file's content; None if that is half written, damaged or of another version."""
     if len(data) != SIZE or fastcrc.crc32.iscsi(data[: _STATE.size]) != _CRC.unpack_from(data, _STATE.size)[0]:
         return None
@@ -81,7 +81,7 @@ class StateFile:
         if self._fd < 0:
             self._fd = self._files.open(self._path, os.O_WRONLY | os.O_CREAT)
         try:
-            self._files.write_all(self._fd, [encode(state, deferred)], 0)
+            self._files.write_all(self._fd, [encode_state(state, deferred)], 0)
         except OSError:
             # The old state in the file is outdated: a Gateway that read it would miss acknowledged records.
             with contextlib.suppress(OSError):
@@ -111,7 +111,7 @@ class StateReader:
         self._seen = b""
 
     @property
-    def deferred(self) -> bool:
+    def is_marked_outdated(self) -> bool:
         """Whether the state of the last ``read`` was marked as outdated."""
         return int.from_bytes(self._seen[:4]) == DEFERRED
 
@@ -124,7 +124,7 @@ class StateReader:
             return
         self._files, self._pread = files, files.pread
 
-    def is_unchanged(self) -> bool:
+    def is_file_unchanged(self) -> bool:
         """Whether the file is as ``read`` found it last. Raises ``OSError``."""
         return self._pread(self._fd, SIZE, 0) == self._seen
 
@@ -132,7 +132,7 @@ class StateReader:
         """All that was committed when this was called; None if the file does not tell it. Raises ``OSError``."""
         for _ in range(READ_ATTEMPTS):
             data = self._pread(self._fd, SIZE, 0)
-            state = decode(data)
+            state = decode_state(data)
             if state is not None:
                 self._seen = data
                 return state

@@ -28,7 +28,7 @@ class Unopened(Protocol):
 
     loop: asyncio.AbstractEventLoop
 
-    def open_now(self) -> None:
+    def open_log_now(self) -> None:
         """Open the log, unless that has begun."""
 
 
@@ -69,7 +69,7 @@ class Openings(Component):
         count = min(count, len(self._needed))
         for _ in range(count):
             actor = self._needed.popleft()
-            run_as_actor(actor.loop, actor.open_now)
+            run_as_actor(actor.loop, actor.open_log_now)
         self.loop.call_soon(self._on_round_done, count)
 
     def _record_round_start(self) -> None:
@@ -84,7 +84,7 @@ class Openings(Component):
     def _open_one_if_idle(self) -> None:
         if self._unused and not self._opening and not self._busy():
             actor, _ = self._unused.popitem(last=False)
-            run_as_actor(actor.loop, actor.open_now)
+            run_as_actor(actor.loop, actor.open_log_now)
         self._has_idle_timer = bool(self._unused)
         if self._has_idle_timer:
             self.call_later(PAUSE_S, self._open_one_if_idle)

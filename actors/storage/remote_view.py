@@ -114,12 +114,12 @@ class RemoteView:
         if offset not in self._asked and len(self._asked) < PLACES_MAX:
             self._asked.add(offset)
             request = m.ReadRemote(topic_id=self._key[0], partition=self._key[1], epoch=self.epoch, offset=offset)
-            self._reads.send_request(request, partial(self._on_reply, offset))
+            self._reads.send_request(request, partial(self._on_chunk_reply, offset))
         if offset in self._failures:
             raise error_from_reply(self._failures[offset])
         return None
 
-    def _on_reply(self, offset: int, reply: m.Message | LaneError) -> None:
+    def _on_chunk_reply(self, offset: int, reply: m.Message | LaneError) -> None:
         if isinstance(reply, m.ChunkCached):
             self._failures.pop(offset, None)
             if reply not in self._chunks:

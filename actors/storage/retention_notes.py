@@ -24,7 +24,7 @@ def format_stall_warning(name: str, config: LogConfig, newest_ms: int, now_ms: i
     )
 
 
-def describe_deletion(name: str, config: LogConfig, offsets: range, size: int, cause: str) -> str:
+def format_deletion_message(name: str, config: LogConfig, offsets: range, size: int, cause: str) -> str:
     """The log line for deleted records. ``cause`` is "time" or "size"; empty if the remote tier has decided."""
     causes = {
         "time": f"their timestamps are older than retention.ms={config.retention_ms}",

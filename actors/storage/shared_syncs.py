@@ -146,7 +146,7 @@ class SharedSyncs:
         (self._background if not job.urgent else self._rolled if rolled else self._urgent).waiting.append(job)
         self._schedule_syncs()
 
-    def add_renewal(self, job: Job) -> None:
+    def queue_renewal_job(self, job: Job) -> None:
         """Sync this log with the others that the journal renews now."""
         self._renewals.waiting.append(job)
         self._schedule_syncs()
@@ -182,9 +182,9 @@ class SharedSyncs:
             turn = turns.start_next_turn(self._system.loop.time())
             if turn is not None:
                 self._start_sync_threads(turns, turn)
-        self._alarm.set(self._urgent.deadline)
-        self._alarm.set(self._rolled.deadline)
-        self._alarm.set(self._renewals.deadline)
+        self._alarm.set_if_earlier(self._urgent.deadline)
+        self._alarm.set_if_earlier(self._rolled.deadline)
+        self._alarm.set_if_earlier(self._renewals.deadline)
 
     def _start_sync_threads(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         jobs: list[Job] = []
@@ -230,7 +230,7 @@ class SharedSyncs:
     def _syncfs_is_cheaper(self, logs: int) -> bool:
         if len(self.journal.written) > max(logs, WRITTEN_ALONG):
             return False
-        dirty = self._files.dirty_bytes()
+        dirty = self._files.dirty_page_cache_bytes()
         if dirty <= logs * DIRTY_EACH:
             return True
         now = self._system.loop.time()

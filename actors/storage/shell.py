@@ -78,13 +78,13 @@ class Served(Protocol):
     def close_files_if_idle(self) -> bool:
         """Close the log's files until its next use, if nothing is under way."""
 
-    def configure(self, configs: Mapping[str, str]) -> None:
+    def apply_topic_config(self, configs: Mapping[str, str]) -> None:
         """Use this effective configuration of the topic from now on."""
 
     def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
 
-    def halt(self) -> None:
+    def stop_log_work(self) -> None:
         """Stop all work on the log, but leave it open."""
 
     def detach(self) -> None:
@@ -95,12 +95,12 @@ S = TypeVar("S", bound=Served)
 
 
 @lru_cache(maxsize=256)
-def _log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
+def _cached_log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
     """Logs that are configured alike share one object."""
     return LogConfig.from_topic(dict(configs))
 
 
-def is_large(directory: str) -> bool:
+def is_slow_to_open(directory: str) -> bool:
     """Whether opening this log takes long even after a clean stop. The check itself is short."""
     with contextlib.suppress(OSError), os.scandir(directory) as entries:
         return any(
@@ -145,7 +145,7 @@ class LogShell(Shell, Generic[S]):
             self.open_logs.on_log_opened(self.serving)
             self.rounds.register(self._run_periodic_upkeep, self.loop)
             if self._configs is not None:
-                self.serving.configure(self._configs.configs)
+                self.serving.apply_topic_config(self._configs.configs)
             if self._slice is not None:
                 self.serving.on_slice_changed(self._slice)
             self._apply_slice_to_log()
@@ -169,7 +169,8 @@ class LogShell(Shell, Generic[S]):
         """A node that has missed a topic's deletion finds the old directory only while its actors start."""
         deadline, files = self.loop.time() + RENAME_S, self.system.files
         while (
-            read_topic_id(files, self.spec.directory) not in (None, self.spec.topic_id) and self.loop.time() < deadline
+            read_topic_id(files, self.spec.log_directory) not in (None, self.spec.topic_id)
+            and self.loop.time() < deadline
         ):
             if self.node_lane is not None:
                 with contextlib.suppress(LaneError):
@@ -186,19 +187,19 @@ class LogShell(Shell, Generic[S]):
                 if self._opens_quickly():
                     return loop_guard.call_with_sync_allowed(self.open_log)
                 thread = thread or self.system.create_executor(1, "recovery")
-                return await self.loop.run_in_executor(thread, self._open_for_role)
+                return await self.loop.run_in_executor(thread, self._open_log_and_store_epoch)
             except StorageError as error:
                 if not isinstance(error.__cause__, BlockingIOError) or self.loop.time() >= deadline:
                     raise
             await asyncio.sleep(LOCK_AGAIN_S)
 
     def _opens_quickly(self) -> bool:
-        files, directory = self.system.files, self.spec.directory
-        if self.spec.slice.tier_id or is_large(directory):
+        files, directory = self.system.files, self.spec.log_directory
+        if self.spec.slice.tier_id or is_slow_to_open(directory):
             return False
         return is_young(files, directory) or crashed_while_appending(files, directory)
 
-    def _open_for_role(self) -> Log:
+    def _open_log_and_store_epoch(self) -> Log:
         """A log that was closed cleanly makes syncs of its own anyway, so its thread also stores a leader's epoch."""
         found = self.open_log()
         if isinstance(self.spec, LeaderSpec) and found.was_clean:
@@ -221,12 +222,12 @@ class LogShell(Shell, Generic[S]):
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
         spec = self.spec
-        config = _log_config(tuple(spec.configs.items()))
+        config = _cached_log_config(tuple(spec.configs.items()))
         replicated = len(spec.slice.replicas) > 1
         if replicated:
             self._refuse_missing_log(spec.slice, config)
         found = Log.open(
-            spec.directory,
+            spec.log_directory,
             config,
             files=self.system.files,
             now_ms=self.system.now_ms(),
@@ -235,10 +236,13 @@ class LogShell(Shell, Generic[S]):
             tier_id=spec.slice.tier_id,
             journals=self.syncs.journals,
         )
-        if replicated and found.epochs.latest > spec.slice.leader_epoch:
+        if replicated and found.leader_epoch_cache.latest_epoch > spec.slice.leader_epoch:
             # No CRC covers the leader epoch of a batch. This log would win every comparison.
             found.close(clean=False)
-            raise DamageError(f"{spec.directory}: there was no leader epoch {found.epochs.latest}", spec.directory)
+            raise DamageError(
+                f"{spec.log_directory}: there was no leader epoch {found.leader_epoch_cache.latest_epoch}",
+                spec.log_directory,
+            )
         for warning in found.warnings:
             log.warning("%s: %s", spec.actor, warning)
         return found
@@ -246,10 +250,10 @@ class LogShell(Shell, Generic[S]):
     def _refuse_missing_log(self, slice: Slice, config: LogConfig) -> None:
         """A log that is gone must not begin as a new one (docs/internals/replication.md, D8)."""
         files, key = self.system.files, (slice.topic_id, slice.partition)
-        if not held.is_log_lost(Store(files, self.spec.directory), key):
+        if not held.is_log_lost(Store(files, self.spec.log_directory), key):
             return
         if config.flush == "ack" or (self.spec.node in (*slice.isr, *slice.elr) and not slice.recovering):
-            raise DamageError(f"{self.spec.directory}: {held.GONE}", self.spec.directory)
+            raise DamageError(f"{self.spec.log_directory}: {held.GONE}", self.spec.log_directory)
         # A power failure may destroy a log that was never synced. The Controller no longer counts on this one.
         held.remove_held_files(Store(files, self.spec.data_dir), [key])
 
@@ -259,10 +263,10 @@ class LogShell(Shell, Generic[S]):
         self._configs = message
         # A new Node sends the configuration to all actors at once. An unchanged one must not wake their logs.
         if self.serving is not None and message.configs != known:
-            self.serving.configure(message.configs)
+            self.serving.apply_topic_config(message.configs)
 
     @handles(Slice)
-    def _on_slice(self, lane: Lane, request: int, message: Slice) -> None:
+    def _on_partition_state(self, lane: Lane, request: int, message: Slice) -> None:
         self._slice = message
         if self.serving is not None:
             self.serving.on_slice_changed(message)
@@ -272,11 +276,11 @@ class LogShell(Shell, Generic[S]):
         slice = self._slice or self.spec.slice
         if self.serving is not None:
             opened = self.serving.log
-            self.serving.syncer.allow_journal(slice.journal)
+            self.serving.syncer.set_journal_allowed(slice.journal)
             opened.replica_is_behind = len(slice.isr) < len(slice.replicas)
             if len(slice.replicas) > 1:
                 opened.durability.replica = (slice.topic_id, slice.partition)
-                opened.durability.ensure_held_file(opened.durable_end)
+                opened.durability.ensure_held_file(opened.durable_end_offset)
 
     async def stop(self) -> None:
         """Mark the log as cleanly closed, if it could be opened."""
@@ -294,20 +298,22 @@ class LogShell(Shell, Generic[S]):
             if self.serving.log.config.flush != "ack":
                 await self._sync_in_thread(self.serving.log)
             self._unregister_log()
-            await self._close(self.serving)
+            await self._close_log_cleanly(self.serving)
 
-    async def _close(self, serving: Served) -> None:
+    async def _close_log_cleanly(self, serving: Served) -> None:
         """The role answers requests until the disk job begins. Raises ``StorageError``."""
         marked: asyncio.Future[Callable[[], None]] = self.loop.create_future()
 
-        def halt() -> bool:
-            serving.halt()
+        def stop_log_work() -> bool:
+            serving.stop_log_work()
             return True
 
         if serving.log.needs_clean_shutdown_mark:
-            serving.upkeep.jobs.add("close", serving.log.mark_clean_shutdown, marked.set_result, wanted=halt)
+            serving.upkeep.jobs.queue_job(
+                "close", serving.log.mark_clean_shutdown, marked.set_result, wanted=stop_log_work
+            )
             (await marked)()
-        serving.halt()
+        serving.stop_log_work()
         serving.log.close(clean=False)
 
     async def _sync_in_thread(self, log: Log) -> None:

@@ -4,7 +4,7 @@ Such an actor takes four steps:
 
 1. Fence. After ``fence_other_writers`` the partition refuses the appends of the earlier incarnations.
 2. Replay. The actor reads all that they have written, once that is committed. Only then does the actor listen.
-3. Append. The machine decides a request, and ``writer.write`` appends the records.
+3. Append. The machine decides a request, and ``writer.append_records`` appends the records.
 4. Answer at commit. ``writer.call_when_committed`` holds an answer back until the records before it are committed.
 
 A partition that lacks in-sync replicas or disk space refuses a batch, and writes nothing. The writer holds that batch
@@ -83,23 +83,23 @@ STEP_RECORDS = 100
 
 
 class StateLogShell(CompanionShell):
-    """A subclass calls ``fence_other_writers``, ``replay`` and ``listen`` in its ``start``, in this order."""
+    """A subclass calls ``fence_other_writers``, ``replay_log`` and ``listen`` in its ``start``, in this order."""
 
     writer: StateWriter
     _partition: Lane
 
     async def fence_other_writers(self, name: str) -> int:
         """Become the only writer of this name, and make ``writer``. Returns the end of the log at that moment."""
-        self._partition = await self.dial_partition()
+        self._partition = await self.dial_partition_leader()
         session = OpenWriter(epoch=self.spec.epoch, writer=name, incarnation=self.spec.incarnation)
         opened = await self.request_or_exit(self._partition, session, WriterOpened)
         self.writer = StateWriter(self.system, self._partition, session, self.suspicion, self._on_append_failed)
         return opened.end
 
-    async def replay(self, end: int, on_record: Callable[[bytes, bytes | None], None]) -> None:
+    async def replay_log(self, end: int, on_record: Callable[[bytes, bytes | None], None]) -> None:
         """Call ``on_record(key, value)`` for each record, until the log is committed and read up to ``end``."""
         spec = self.spec
-        view = LogView(Path(spec.directory), descriptors=Descriptors(self.system.files))
+        view = LogView(Path(spec.log_directory), descriptors=Descriptors(self.system.files))
         line = Line(self.system.pacer, self.loop)
         tail = Tail(
             self._partition, epoch=spec.epoch, view=view, line=line, on_record=on_record, suspicion=self.suspicion
@@ -134,7 +134,7 @@ class _Batch:
         self.records: list[Record] = []
         self.size = 0
 
-    def build(self, timestamp: int) -> Steps[bytes]:
+    def encode_in_steps(self, timestamp: int) -> Steps[bytes]:
         part = self._encode_records_from(0, timestamp)
         if len(self.records) <= STEP_RECORDS:
             return part
@@ -204,7 +204,7 @@ class StateWriter(Component):
         """Whether a new batch could be sent at once."""
         return self.made - self.done < APPENDS
 
-    def write(
+    def append_records(
         self,
         records: list[Record],
         transaction: InTransaction | None = None,
@@ -230,10 +230,10 @@ class StateWriter(Component):
         batch.records += records
         batch.size += size
         if at_once:
-            self._flush()
+            self._send_pending_batches()
         elif not self._flushing:
             self._flushing = True
-            self._system.loop.call_soon(self._flush)
+            self._system.loop.call_soon(self._send_pending_batches)
 
     def call_when_committed(
         self, call: Callable[[], object], if_held: Callable[[Refused], object] | None = None
@@ -249,16 +249,16 @@ class StateWriter(Component):
         else:
             self._waiting.append((self.made, call, if_held))
 
-    def _flush(self) -> None:
+    def _send_pending_batches(self) -> None:
         self._flushing = False
         while self._unsent and not self._held and not self._attempt_refused:
             if self._unsent[0].number - self.done > (TRANSACTIONAL_APPENDS if self._unsent[0].transaction else APPENDS):
                 return
             self._under_way += 1
-            self.line.add(self._send(self._unsent.popleft()))
+            self.line.add_job(self._send_batch(self._unsent.popleft()))
 
-    def _send(self, batch: _Batch) -> Steps[None]:
-        data = yield from batch.build(self._system.now_ms())
+    def _send_batch(self, batch: _Batch) -> Steps[None]:
+        data = yield from batch.encode_in_steps(self._system.now_ms())
         append = replace(self._append, enlisted_at=batch.transaction.enlisted_at) if batch.transaction else self._append
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
@@ -285,7 +285,7 @@ class StateWriter(Component):
                 self.call_later(self._backoff.next_delay_s(), self._retry_held_batch)
 
         timeout_s = APPEND_MS / 1000 + 1.0
-        self._suspicion.call(
+        self._suspicion.call_with_hang_detection(
             self._partition, append, (data,), on_reply=on_reply, timeout_s=timeout_s, probe=self._probe
         )
 
@@ -308,7 +308,7 @@ class StateWriter(Component):
     def _retry_held_batch(self) -> None:
         """Held batches are sent one at a time, so that none can pass another."""
         self._under_way += 1
-        self.line.add(self._send(self._held[min(self._held)]))
+        self.line.add_job(self._send_batch(self._held[min(self._held)]))
 
     def _finish_batch(self, number: int) -> None:
         if self._held:
@@ -323,7 +323,7 @@ class StateWriter(Component):
             self._finished.remove(self.done)
         while self._waiting and self._waiting[0][0] <= self.done:
             self._waiting.popleft()[1]()
-        self._flush()
+        self._send_pending_batches()
 
 
 def _record_size(record: Record) -> int:

@@ -120,7 +120,7 @@ class Tail:
         message = Watch(epoch=self._epoch, offset=offset)
         reply: Message
         if offset < 0:
-            reply = await self._suspicion.request(self._lane, message, timeout_s=timeout_s)
+            reply = await self._suspicion.request_with_hang_detection(self._lane, message, timeout_s=timeout_s)
         else:
             reply = await self._lane.request(message, timeout_s=timeout_s)
         if not isinstance(reply, Advanced):
@@ -130,7 +130,7 @@ class Tail:
     async def _read_to_high_watermark(self, state: Advanced) -> None:
         self.read_to = max(self.read_to, state.log_start)
         while self.read_to < state.high_watermark:
-            found = self._view.slice(
+            found = self._view.locate_batches(
                 self.read_to,
                 READ_BYTES,
                 end_segment=state.segment,
@@ -145,7 +145,7 @@ class Tail:
                 data = found.read()
             finally:
                 found.release()
-            await self._line.run(self._process_batches(memoryview(data)))
+            await self._line.run_job(self._process_batches(memoryview(data)))
             # The first read of a long log must not keep pings waiting.
             await asyncio.sleep(0)
 

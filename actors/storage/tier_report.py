@@ -25,7 +25,7 @@ def build_tiers_response(
         problem = f"tiering/{node} does not answer: see `logeion actors`"
         if node in nodes_without_object_store(image):
             problem = f"node {node} has no store, but the cluster uses tiered storage: set tiering.url, and restart it"
-        return apis.DescribeTiersResponse(problems=[problem] if image.uses_store else [])
+        return apis.DescribeTiersResponse(problems=[problem] if image.uses_remote_storage else [])
     rows, problems, aside = [], [], list[str]()
     for status in sorted(answer.partitions, key=lambda status: -status.lag_bytes):
         if status.topic_id in image.tiers:
@@ -60,7 +60,7 @@ def _partition_row(image: MetadataImage, status: m.TierStatus) -> apis.Partition
         local_bytes=status.local_bytes,
         remote_end=status.remote_end,
         remote_bytes=status.remote_bytes if status.remote_end >= 0 else -1,
-        lag_bytes=0 if is_true(image.topic_config(topic, NO_COPIES)) else status.lag_bytes,
+        lag_bytes=0 if is_true(image.topic_config_value(topic, NO_COPIES)) else status.lag_bytes,
     )
 
 

@@ -59,7 +59,7 @@ class Tiers:
         self._kept: KeptLane | None = KeptLane(
             system.loop,
             partial(system.dial, socket_path(run_dir, TIERING)),
-            on_open=self._on_open,
+            on_open=self._on_lane_opened,
             on_message=self._on_message,
             longest_s=REDIAL_S,
         )
@@ -116,7 +116,7 @@ class Tiers:
     def _lane(self) -> Lane | None:
         return None if self._kept is None else self._kept.lane
 
-    def _on_open(self, lane: Lane) -> None:
+    def _on_lane_opened(self, lane: Lane) -> None:
         self._last_report = None
         self._changed()
 
@@ -137,9 +137,9 @@ class Tiers:
             directory=of.store.directory,
             leads=self._leads,
             epoch=slice.leader_epoch,
-            epochs=list(of.epochs.entries),
+            epochs=list(of.leader_epoch_cache.entries),
             log_start=of.start_offset,
-            local_start=of.local_start,
+            local_start=of.local_start_offset,
             last_stable=of.last_stable_offset,
             end=of.end_offset,
             size=of.size,
@@ -149,7 +149,7 @@ class Tiers:
     def _with_wanted_end(self, local: LocalTier) -> LocalTier:
         of = self._log
         due = of.retention.target_local_start(of.config, self._system.unskewed_now_ms())
-        return replace(local, wanted_end=due) if due > max(of.tier.permitted, of.local_start) else local
+        return replace(local, wanted_end=due) if due > max(of.tier.permitted, of.local_start_offset) else local
 
     def _with_upload_backlog(self, local: LocalTier) -> LocalTier:
         of = self._log
@@ -159,7 +159,7 @@ class Tiers:
         pending = sum(segment.size for segment in closed) + of.active_segment.size
         if first > bases[0]:
             # Replicas roll at different offsets, so an earlier leader has uploaded a part of this segment.
-            base, position = of.position_of(first)
+            base, position = of.segment_and_position_of(first)
             pending -= position if base == bases[0] else of.segments[bases[0]].size
         return replace(
             local,

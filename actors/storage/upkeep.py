@@ -16,13 +16,13 @@ from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
 from ..messages import RemoteTier, Slice
-from ..runtime.files.reserve import worker_count
-from ..runtime.loop.actor_scope import ignore
+from ..runtime.files.reserve import max_worker_count
+from ..runtime.loop.actor_scope import do_nothing
 from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs
-from .retention_notes import describe_deletion, format_stall_warning
+from .retention_notes import format_deletion_message, format_stall_warning
 from .room import Room
 from .syncer import LogSyncer
 from .tiers import Tiers
@@ -74,7 +74,7 @@ class Upkeep:
             sync=syncer.sync_in_background,
             fatal=fatal,
             room=partial(_free_bytes_for_compaction, self.room),
-            map_bytes=system.config.memory_budget().compaction_map_bytes(worker_count(system.config)),
+            map_bytes=system.config.memory_budget().compaction_map_bytes(max_worker_count(system.config)),
         )
         self._log = of
         self._loop = loop
@@ -105,15 +105,15 @@ class Upkeep:
         self._snapshotting: Line | None = None
         of.producer_state.enable_chunked_snapshots()
         self.start_timers()
-        self._write_snapshots()
+        self._start_writing_snapshots()
 
     def close_files_if_idle(self) -> bool:
         """Close the log's files and stop its timers. False if the log is in use; see ``Log.close_files_if_idle``."""
-        if self.jobs.busy:
+        if self.jobs.has_jobs:
             return False
-        self._write_snapshots()
+        self._start_writing_snapshots()
         if (
-            self.compaction.busy
+            self.compaction.is_running
             or self._retaining is not None
             or self._snapshotting is not None
             or not self._log.close_files_if_idle()
@@ -126,7 +126,7 @@ class Upkeep:
 
     def start_timers(self) -> None:
         """Start the timers: the log has opened its files."""
-        self._alarm.set(self._retain_at)
+        self._alarm.set_if_earlier(self._retain_at)
         self.compaction.schedule_next()
         self._check_tiers_soon()
 
@@ -134,22 +134,22 @@ class Upkeep:
         """Do what is due for a log at rest. The log wakes only if there is work."""
         if self._retain_at <= self._loop.time():
             self._on_retention_timer()
-        if self._log.config.compact and not self.compaction.busy:
-            self.compaction.begin()
+        if self._log.config.compact and not self.compaction.is_running:
+            self.compaction.start_now()
         self._check_tiers()
 
-    def link_tiers(self, slice: Slice, run_dir: Path, *, leads: bool) -> None:
+    def connect_to_tiering(self, slice: Slice, run_dir: Path, *, leads: bool) -> None:
         """Take the tier id and the leader epoch from the partition's newest state."""
         tiers = self.tiers
         if tiers is not None and (tiers.slice.tier_id, tiers.slice.leader_epoch) != (slice.tier_id, slice.leader_epoch):
-            self.unlink_tiers()
+            self.disconnect_from_tiering()
         self._changes_tier = slice.tier_id != self._log.tier_id
         if self._changes_tier:
             work, then = (
                 partial(self._log.set_tier_id, slice.tier_id),
                 partial(self._on_tier_id_saved, slice, run_dir, leads),
             )
-            self.jobs.add("tier", work, then, wanted=self._is_tier_change_pending)
+            self.jobs.queue_job("tier", work, then, wanted=self._is_tier_change_pending)
         elif slice.tier_id and self.tiers is None:
             self.tiers = Tiers(self._log, self._system, run_dir, slice, leads=leads, changed=self._on_tiers_changed)
             self._check_tiers_soon()
@@ -164,9 +164,9 @@ class Upkeep:
             self._fatal(error)
             return
         self._moved(self._log.start_offset)
-        self.link_tiers(slice, run_dir, leads=leads)
+        self.connect_to_tiering(slice, run_dir, leads=leads)
 
-    def unlink_tiers(self) -> None:
+    def disconnect_from_tiering(self) -> None:
         """Forget what Tiering has told, and have it forget this log."""
         tiers, self.tiers, self._changes_tier = self.tiers, None, False
         if tiers is not None:
@@ -187,11 +187,13 @@ class Upkeep:
             self._request_retention()
 
     def queue_trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
-        """``Log.delete_before`` as a disk job. It replaces a trim that waits."""
-        self.jobs.add("trim", partial(self._delete_before, offset), partial(self._on_trim_done, then), wanted=wanted)
+        """``Log.delete_records_before`` as a disk job. It replaces a trim that waits."""
+        self.jobs.queue_job(
+            "trim", partial(self._delete_before, offset), partial(self._on_trim_done, then), wanted=wanted
+        )
 
     def _delete_before(self, offset: int) -> int:
-        start = self._log.delete_before(offset)
+        start = self._log.delete_records_before(offset)
         self.check_retention_stall()
         if self.stall:
             # The active segment would keep the deleted record's timestamp, and stall the records that follow.
@@ -226,20 +228,20 @@ class Upkeep:
 
     def _continue_retention(self) -> None:
         self.check_retention_stall()
-        self._write_snapshots()
+        self._start_writing_snapshots()
         if self._log.retention.unfinished:
-            self._alarm.set(self._loop.time())
+            self._alarm.set_if_earlier(self._loop.time())
 
     def on_log_appended(self) -> None:
         """Note that the log has grown. With flush=interval this plans the next sync; with flush=os, closed segments are
         synced, so that the next start is quick."""
         if self._log.producer_state.snapshots.pending:
-            self._write_snapshots()
+            self._start_writing_snapshots()
         flush = self._log.config.flush
         if self._flush_timer is None and (flush == "interval" or (flush == "os" and self._log.unsynced_segments)):
             self._flush_if_due()
         if self.tiers is not None and self._log.active_segment.base != self._checked_base:
-            self._tiers_alarm.set(self._loop.time() + ROLLED_S)
+            self._tiers_alarm.set_if_earlier(self._loop.time() + ROLLED_S)
 
     @property
     def remote_tier(self) -> RemoteTier | None:
@@ -250,35 +252,35 @@ class Upkeep:
         """Drop the references to the ended actor."""
         self._alarm.close()
         self._tiers_alarm.close()
-        self._moved = ignore
-        self._fatal = ignore
-        self.unlink_tiers()
+        self._moved = do_nothing
+        self._fatal = do_nothing
+        self.disconnect_from_tiering()
 
     def close(self) -> None:
         """Stop all timers, and give up a compaction that is under way."""
         self.jobs.close()
-        self.unlink_tiers()
+        self.disconnect_from_tiering()
         self._stop_timers()
         if self._snapshotting is not None:
             self._snapshotting.close()
         self._log.producer_state.disable_chunked_snapshots()
 
-    def _write_snapshots(self) -> None:
-        if self._log.snapshots.pending and self._snapshotting is None:
+    def _start_writing_snapshots(self) -> None:
+        if self._log.producer_snapshots.pending and self._snapshotting is None:
             self._snapshotting = Line(self._pacer, self._loop, background=True)
-            self._snapshotting.add(self._snapshot_steps())
+            self._snapshotting.add_job(self._write_snapshots_in_steps())
 
-    def _snapshot_steps(self) -> Steps[None]:
+    def _write_snapshots_in_steps(self) -> Steps[None]:
         of = self._log
-        while of.snapshots.pending:
+        while of.producer_snapshots.pending:
             try:
-                of.snapshots.write_next_chunk(of.segments)
+                of.producer_snapshots.write_next_chunk(of.segments)
             except StorageError as error:
                 log.warning("producer snapshot of %s: %s", self._name, error)
             yield None
         self._snapshotting = None
         if of.retention.first_segment_is_obsolete():
-            self._alarm.set(self._loop.time())
+            self._alarm.set_if_earlier(self._loop.time())
 
     def _stop_timers(self) -> None:
         self._alarm.cancel()
@@ -294,7 +296,7 @@ class Upkeep:
     def _on_retention_timer(self) -> None:
         self._retain_at = self._loop.time() + RETENTION_CHECK_S
         if not self._log.is_suspended:
-            self._alarm.set(self._retain_at)
+            self._alarm.set_if_earlier(self._retain_at)
         self._request_retention()
 
     def _request_retention(self) -> None:
@@ -306,7 +308,7 @@ class Upkeep:
     def _queue_retention_if_due(self) -> None:
         self._retaining = None
         of, now_ms = self._log, self._now_ms()
-        of.producers.expire(now_ms - of.config.producer_id_expiration_ms)
+        of.producer_states.expire_idle_producers(now_ms - of.config.producer_id_expiration_ms)
         self.check_retention_stall()
         try:
             frees = of.retention.can_free_space and self.room.measure_free_space().is_low_on_space
@@ -314,7 +316,7 @@ class Upkeep:
         except StorageError:
             due = True  # the job meets the error again, and still frees what it can
         if due:
-            self.jobs.add("retention", self._apply_retention, self._on_retention_done, urgent=False)
+            self.jobs.queue_job("retention", self._apply_retention, self._on_retention_done, urgent=False)
 
     def _target_start_offset(self) -> int:
         return -1 if self.tiers is None else self.tiers.target_start_offset
@@ -325,14 +327,14 @@ class Upkeep:
         start, size, cause = of.start_offset, of.size, ""
         try:
             if self._target_start_offset() > start:
-                of.delete_before(self._target_start_offset())
+                of.delete_records_before(self._target_start_offset())
             else:
-                cause = "size" if of.retention.exceeds_size(of.config, now_ms) else "time"
+                cause = "size" if of.retention.is_limited_by_retention_bytes(of.config, now_ms) else "time"
             of.apply_retention(now_ms)
         finally:
             if of.start_offset > start:
                 offsets = range(start, of.start_offset)
-                log.info("%s", describe_deletion(self._name, of.config, offsets, size - of.size, cause))
+                log.info("%s", format_deletion_message(self._name, of.config, offsets, size - of.size, cause))
             self._delete_files_if_disk_low()
 
     def _on_retention_done(self, result: Callable[[], None]) -> None:
@@ -361,7 +363,7 @@ class Upkeep:
 
     def _check_tiers_soon(self) -> None:
         if self.tiers is not None:
-            self._tiers_alarm.set(self._loop.time())
+            self._tiers_alarm.set_if_earlier(self._loop.time())
 
     def _check_tiers(self) -> None:
         tiers, of = self.tiers, self._log
@@ -369,7 +371,7 @@ class Upkeep:
             return
         self._checked_base = of.active_segment.base
         if not of.is_suspended:
-            self._tiers_alarm.set(self._loop.time() + TIERS_CHECK_S)
+            self._tiers_alarm.set_if_earlier(self._loop.time() + TIERS_CHECK_S)
         self._report_local_tier(tiers)
         if self._loop.time() < self._failed_at + FAILED_S:
             return
@@ -390,5 +392,5 @@ class Upkeep:
         config = self._log.config
         if self._log.is_sync_due(self._now_ms()):
             self._syncer.sync_in_background()
-        if config.flush == "interval" and self._log.synced_end < self._log.end_offset:
+        if config.flush == "interval" and self._log.synced_end_offset < self._log.end_offset:
             self._flush_timer = self._loop.call_later(config.flush_ms / 1000, self._flush_if_due)

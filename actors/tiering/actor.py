@@ -35,7 +35,7 @@ class TieringShell(Shell):
         self._removals = Removals(self.context)
         self._will_follow = True
         self._metadata = cluster.follow_metadata(spec.run_dir, self._on_metadata_applied)
-        while not await cluster.confirmation.catch_up():
+        while not await cluster.confirmation.catch_up_metadata():
             log.warning("waiting for the leader of the metadata quorum, which knows the settings of the tiered topics")
         self._apply_metadata()
         self.listen(m.TIERING)

@@ -65,16 +65,16 @@ class Cache(Component):
         self._places, self._writing = asyncio.Semaphore(DOWNLOADS_MAX), asyncio.Lock()
         self._thread = system.create_executor(1, "cache")
         self._alarm = Alarm(system.loop, self._evict_unused)
-        self._thread.submit(self._clear)
+        self._thread.submit(self._remove_cache_directory)
 
     async def close(self) -> None:
         """End the downloads, and remove all files."""
         self._alarm.close()
         self.cancel_tasks()
-        await self.loop.run_in_executor(self._thread, self._clear)
+        await self.loop.run_in_executor(self._thread, self._remove_cache_directory)
         self._thread.shutdown(wait=False)
 
-    def _clear(self) -> None:
+    def _remove_cache_directory(self) -> None:
         with contextlib.suppress(OSError):
             self._system.files.remove_tree(self.directory)
 
@@ -82,7 +82,7 @@ class Cache(Component):
         """Whether this chunk was read ahead, and no reader has asked for it yet."""
         return remote.prefix + chunk.ref.name in self._ahead
 
-    async def get(self, remote: RemoteLog, index: Index, chunk: Chunk) -> ChunkCached:
+    async def get_or_download_chunk(self, remote: RemoteLog, index: Index, chunk: Chunk) -> ChunkCached:
         """The chunk's file. Raises ``StoreError`` or ``StorageError``."""
         key = remote.prefix + chunk.ref.name
         self._ahead.pop(key, None)
@@ -92,7 +92,7 @@ class Cache(Component):
                 file.used_at = self.loop.time()
                 self._files.move_to_end(key)
                 return file.chunk
-            self._remove(key)
+            self._remove_chunk_file(key)
         result = await asyncio.shield(self._downloads.get(key) or self._start_download(key, remote, index, chunk))
         if not isinstance(result, ChunkCached):
             raise result
@@ -103,7 +103,7 @@ class Cache(Component):
         if (key := self._by_end.get((remote.prefix, offset))) is not None:
             self._passed[key] = None
             if len(self._passed) > PASSED_MAX:
-                self._remove(next(iter(self._passed)))
+                self._remove_chunk_file(next(iter(self._passed)))
 
     def read_ahead(self, remote: RemoteLog, index: Index, chunk: Chunk) -> bool:
         """Begin the chunk's download. Returns False if that would hinder the chunks that readers wait for."""
@@ -121,14 +121,16 @@ class Cache(Component):
         self, key: str, remote: RemoteLog, index: Index, chunk: Chunk
     ) -> asyncio.Task[ChunkCached | Failure]:
         aborted = index.aborted_in_range(chunk.start, chunk.end)
-        task = self._downloads[key] = self.spawn(self._download(key, remote, chunk, aborted))
+        task = self._downloads[key] = self.spawn(self._download_chunk(key, remote, chunk, aborted))
         return task
 
-    async def _download(self, key: str, remote: RemoteLog, chunk: Chunk, aborted: list[Ended]) -> ChunkCached | Failure:
+    async def _download_chunk(
+        self, key: str, remote: RemoteLog, chunk: Chunk, aborted: list[Ended]
+    ) -> ChunkCached | Failure:
         loop = self.loop
         try:
             async with self._places:
-                batches = await remote.read(chunk.ref)
+                batches = await remote.read_verified_object(chunk.ref)
                 cached, pieces = chunk_file.encode_chunk(
                     self._system.new_id(), batches, chunk.start, chunk.end, aborted
                 )
@@ -146,7 +148,7 @@ class Cache(Component):
             return error.with_traceback(None)  # the traceback holds the chunk's bytes
         finally:
             del self._downloads[key]
-        self._alarm.set(loop.time() + TRIM_S)
+        self._alarm.set_if_earlier(loop.time() + TRIM_S)
         return cached
 
     def _write_chunk_file(self, name: str, pieces: list[Data]) -> None:
@@ -170,19 +172,19 @@ class Cache(Component):
             free = room.free_bytes_for_producers if len(self._files) > DOWNLOADS_MAX else room.free_bytes_for_followers
             if not self._files or size <= min(free, self._limit - self.size):
                 return
-            self._remove(next(iter(self._passed or self._files)))
+            self._remove_chunk_file(next(iter(self._passed or self._files)))
 
     def _evict_unused(self) -> None:
         now = self.loop.time()
         while self._files and self._files[oldest := next(iter(self._files))].used_at + UNUSED_S <= now:
-            self._remove(oldest)
+            self._remove_chunk_file(oldest)
         for key in [key for key in self._ahead if key in self._files and self._files[key].used_at + AHEAD_S <= now]:
             del self._ahead[key]
         self._evict_to_fit(0)
         if self._files:
-            self._alarm.set(now + TRIM_S)
+            self._alarm.set_if_earlier(now + TRIM_S)
 
-    def _remove(self, key: str) -> None:
+    def _remove_chunk_file(self, key: str) -> None:
         file = self._files.pop(key)
         self._ahead.pop(key, None)
         self._passed.pop(key, None)

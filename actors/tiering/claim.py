@@ -53,7 +53,7 @@ class Claim:
             log.error(
                 "the leader's log differs from the store: remote offsets %d to %d are set aside partition=%s-%d "
                 "object=%s",
-                *(aside.start, aside.end - 1, source.topic, source.partition, source.prefix + aside.ref.name),
+                *(aside.start, aside.end - 1, source.topic, source.partition, source.key_prefix + aside.ref.name),
             )
 
     async def verify_still_held(self) -> None:
@@ -77,7 +77,7 @@ class Claim:
         self.held = False
         key = self.remote.prefix + names.MANIFEST
         self._version = await retry_write(
-            partial(self.remote.store.put_if_version, key, objects.encode(manifest), self._version), attempts
+            partial(self.remote.store.put_if_version, key, objects.encode_object(manifest), self._version), attempts
         )
         self.stored, self.manifest, self.held = manifest, manifest, True
         self.cut_from = sys.maxsize
@@ -97,7 +97,7 @@ async def read_claim(context: Context, uploader: Uploader, source: TieredPartiti
         )
     if found is None or found.removed:
         # A node that is cut off must not bring back what a removal has deleted.
-        if not await context.cluster.confirmation.catch_up() or context.source_partition(local) is None:
+        if not await context.cluster.confirmation.catch_up_metadata() or context.find_tiered_partition(local) is None:
             raise StoreError("the metadata quorum does not confirm that the topic is tiered")
         found = Manifest(source=source, generation=context.generation, epoch=local.epoch)
     kept, cut = await histories.split_at_divergence(context, uploader.remote, found, local)

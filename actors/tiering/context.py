@@ -52,7 +52,7 @@ class Context:
         self._decoded = Decoded()
         self._threads = self.system.create_executor(THREADS, "upload")
 
-    def source_partition(self, local: LocalTier) -> TieredPartition | None:
+    def find_tiered_partition(self, local: LocalTier) -> TieredPartition | None:
         """A replica's partition; None unless the metadata has its tier id."""
         image = self.cluster.image
         topic = image.topic_by_id(local.topic_id)
@@ -65,7 +65,7 @@ class Context:
             tier_id=local.tier_id,
             partition=local.partition,
             partitions=len(topic.partitions),
-            settings=dict(image.configs_of("topic", topic.name)),
+            settings=dict(image.config_overrides("topic", topic.name)),
         )
 
     def remote_log(self, prefix: str) -> RemoteLog:

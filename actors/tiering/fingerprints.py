@@ -22,7 +22,7 @@ async def spans_matching_log(context: Context, manifest: Manifest, local: LocalT
     The newest span that can be compared decides. Raises ``StoreError`` and ``StorageError``.
     """
     agreed, directory = machine.common_history_end(manifest, local), Store(context.system.files, local.directory)
-    unpacked = await context.remote_log(manifest.source.prefix).unpack_pages_at(manifest.spans, agreed)
+    unpacked = await context.remote_log(manifest.source.key_prefix).unpack_pages_at(manifest.spans, agreed)
     spans = [span for span in unpacked if span.end <= agreed]
     for span in reversed(spans):
         if span.end > local.local_start and span.last_crc is not None:

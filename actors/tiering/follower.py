@@ -82,15 +82,15 @@ class Follower(Role):
         self._finding = self.spawn(self._reply_with_remote_state(request, message))
 
     async def _reply_with_remote_state(self, request: int, message: m.FindRemoteState) -> None:
-        if (source := self.context.source_partition(self.local)) is not None:
+        if (source := self.context.find_tiered_partition(self.local)) is not None:
             with self.context.record_failures(self._finds, f"start the follower of {source.topic}-{source.partition}"):
-                self._send_state(request, await self._read_remote_state(source, message))
+                self._send_state_in_parts(request, await self._read_remote_state(source, message))
                 self._finds.reset()
                 return
         reason = self._finds.error or "the metadata does not have the log's tier id"
         self.lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=reason))
 
-    def _send_state(self, request: int, state: m.RemoteStateFound) -> None:
+    def _send_state_in_parts(self, request: int, state: m.RemoteStateFound) -> None:
         """A snapshot may be larger than any message. All parts leave in one step, so no other answer gets between."""
         snapshot = state.snapshot
         last = max(len(snapshot) - 1, 0) // PART_BYTES * PART_BYTES
@@ -100,9 +100,9 @@ class Follower(Role):
 
     async def _read_remote_state(self, source: TieredPartition, message: m.FindRemoteState) -> m.RemoteStateFound:
         manifest = await self._read_manifest(source)
-        if manifest.writer_rank != (self.context.generation, message.epoch):
+        if manifest.generation_and_epoch != (self.context.generation, message.epoch):
             raise StoreError(f"the manifest is that of leader epoch {manifest.epoch}, not of {message.epoch}")
-        remote, end = self.context.remote_log(source.prefix), manifest.remote_end
+        remote, end = self.context.remote_log(source.key_prefix), manifest.remote_end_offset
         async with self.context.requests:
             last = await remote.find_segment(manifest.spans, end - 1)
             if last is None or end < message.offset:
@@ -118,7 +118,7 @@ class Follower(Role):
 
     async def _read_manifest(self, source: TieredPartition) -> Manifest:
         async with self.context.requests:
-            manifest, _ = await self.context.remote_log(source.prefix).read_manifest()
+            manifest, _ = await self.context.remote_log(source.key_prefix).read_manifest()
         if manifest.removed:
             raise StoreError("the topic's objects are being removed")
         if manifest.generation > self.context.generation:

@@ -23,7 +23,7 @@ async def reconcile_manifest(context: Context, uploader: Uploader, found: Manife
     Raises ``StoreError`` and ``StorageError``.
     """
     manifest, cut = await split_at_divergence(context, uploader.remote, found, local)
-    while manifest.remote_end < local.local_start:
+    while manifest.remote_end_offset < local.local_start:
         manifest = await _restore_set_aside_spans(context, uploader, manifest, found, local)
     if cut:
         manifest = replace(
@@ -54,7 +54,7 @@ async def _restore_set_aside_spans(
     context: Context, uploader: Uploader, manifest: Manifest, found: Manifest, local: LocalTier
 ) -> Manifest:
     """Take back the next records that the log no longer has on disk. This claim or an earlier one has cut them off."""
-    start, histories = manifest.remote_end, [found]
+    start, histories = manifest.remote_end_offset, [found]
     for aside in reversed(found.set_aside):
         if aside.start <= start < aside.end:
             with contextlib.suppress(MissingObjectError):
@@ -84,5 +84,7 @@ async def _restore_set_aside_spans(
 async def _write_set_aside_manifest(uploader: Uploader, found: Manifest, cut: list[Span]) -> SetAside:
     start, end = cut[0].start, cut[-1].end
     rest = replace(found, spans=cut, log_start=max(found.log_start, start), set_aside=[])
-    ref = await uploader.put_and_verify(f"{uploader.new_object_stem(start, end)}{names.ASIDE}", objects.encode(rest))
-    return SetAside(start, end, rest.size, found.writer_rank, ref)
+    ref = await uploader.put_and_verify(
+        f"{uploader.new_object_stem(start, end)}{names.ASIDE}", objects.encode_object(rest)
+    )
+    return SetAside(start, end, rest.size, found.generation_and_epoch, ref)

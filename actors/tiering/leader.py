@@ -80,13 +80,13 @@ class Leader(Role):
             log_start=local.log_start,
             local_start=local.local_start,
             local_bytes=local.size,
-            remote_end=manifest.remote_end if manifest else -1,
+            remote_end=manifest.remote_end_offset if manifest else -1,
             remote_bytes=manifest.size if manifest else 0,
             lag_segments=local.lag_segments,
             lag_bytes=local.lag_bytes,
             waiting_ms=int((self.loop.time() - self._waits_since) * 1000) if local.lag_segments else 0,
             error=next((retry.error for retry in retries if retry.error), ""),
-            set_aside=[manifest.source.prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
+            set_aside=[manifest.source.key_prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
         )
 
     async def run_due_work(self, source: TieredPartition) -> float:
@@ -125,7 +125,9 @@ class Leader(Role):
         if self.claim is not None:
             manifest = self.claim.manifest
             doubtful = self._lost or not self.context.proof.passed
-            remote_end = min(manifest.remote_end, self.local.local_start) if doubtful else manifest.remote_end
+            remote_end = (
+                min(manifest.remote_end_offset, self.local.local_start) if doubtful else manifest.remote_end_offset
+            )
             self.notify_replica(manifest, max(manifest.log_start, self._retained), remote_end)
 
     def _current_log_config(self, claim: Claim) -> LogConfig:
@@ -133,18 +135,22 @@ class Leader(Role):
         image = self.context.cluster.image
         if image.tier_id(self.local.topic_id) != self.local.tier_id:
             return LogConfig(delete=False, remote_log_copy_disable=True)
-        return _parse_log_config(tuple(image.topic_configs(claim.manifest.source.topic).items()))
+        return _parse_log_config(tuple(image.effective_topic_configs(claim.manifest.source.topic).items()))
 
     async def _acquire_claim(self, source: TieredPartition) -> None:
         claim, local = self.claim, self.local
-        if claim is None or not claim.held or max(claim.manifest.remote_end, local.log_start) < local.local_start:
+        if (
+            claim is None
+            or not claim.held
+            or max(claim.manifest.remote_end_offset, local.log_start) < local.local_start
+        ):
             uploader = self._uploader = self._uploader or Uploader(
-                self.context, self.context.remote_log(source.prefix), local
+                self.context, self.context.remote_log(source.key_prefix), local
             )
             async with self.context.requests:
                 try:
                     claim = await read_claim(self.context, uploader, source, self.local)
-                    if claim.manifest.remote_end >= self.local.local_start:
+                    if claim.manifest.remote_end_offset >= self.local.local_start:
                         self._set_claim(claim)
                         self._lost = False
                     elif self.claim is None and claim.stored.spans:
@@ -166,7 +172,7 @@ class Leader(Role):
             config, now_ms = self._current_log_config(claim), self.context.system.unskewed_now_ms()
             dropped = machine.count_expired_spans(spans, self.local, config, now_ms)
             if dropped and not confirmed and spans[dropped - 1].end > self.local.log_start:
-                await self._confirm_settings()
+                await self._confirm_settings_are_current()
                 confirmed = True
                 continue
             if dropped:
@@ -174,14 +180,14 @@ class Leader(Role):
             if not spans or not spans[0].level:
                 break
             async with self.context.requests:
-                spans = [*await claim.remote.read_page(spans[0]), *spans[1:]]
+                spans = [*await claim.remote.read_manifest_page(spans[0]), *spans[1:]]
         if spans and config.delete and config.retention_ms >= 0:
             left_ms = spans[0].youngest_ms + config.retention_ms + 1 - now_ms
             self._expires_at = self.loop.time() + left_ms / 1000
 
-    async def _confirm_settings(self) -> None:
+    async def _confirm_settings_are_current(self) -> None:
         """A node that is cut off may have missed a longer retention."""
-        if not await self.context.cluster.confirmation.confirm(machine.CONFIRM_S, began=self.loop.time()):
+        if not await self.context.cluster.confirmation.wait_for_confirmation(machine.CONFIRM_S, began=self.loop.time()):
             raise StoreError("the metadata quorum does not confirm the topic's settings")
 
     async def _update_manifest(self, claim: Claim, source: TieredPartition) -> None:
@@ -196,16 +202,16 @@ class Leader(Role):
     async def _upload_next_segment(self, claim: Claim) -> None:
         local, manifest, upload = self.local, claim.manifest, self._pending
         segment = machine.next_segment_to_upload(manifest, local, self._current_log_config(claim))
-        if segment is None or upload is None or upload.stem[:2] != (manifest.remote_end, segment.end):
-            self._drop_upload()
+        if segment is None or upload is None or upload.stem[:2] != (manifest.remote_end_offset, segment.end):
+            self._cancel_upload()
             if segment is None:
                 return
             upload = self._pending = Upload(
-                claim.uploader.new_object_stem(manifest.remote_end, segment.end), self._check_upload_allowed
+                claim.uploader.new_object_stem(manifest.remote_end_offset, segment.end), self._check_upload_allowed
             )
         if upload.span is None:
             if (self._sending is None or self._sending.done()) and self.loop.time() >= upload.retry.at:
-                self._sending = self.spawn(self._send_segment(claim, upload, segment))
+                self._sending = self.spawn(self._upload_segment(claim, upload, segment))
             return
         span, has_waited, upload.has_waited = upload.span, upload.has_waited, True
         if has_waited:
@@ -218,7 +224,7 @@ class Leader(Role):
         self._pending, self._waits_since = None, self.loop.time()
         self.wake()
 
-    async def _send_segment(self, claim: Claim, upload: Upload, segment: ClosedSegment) -> None:
+    async def _upload_segment(self, claim: Claim, upload: Upload, segment: ClosedSegment) -> None:
         local, source, retry = self.local, claim.manifest.source, upload.retry
         with self.context.record_failures(retry, f"{UPLOAD} of {source.topic}-{source.partition}"):
             try:
@@ -244,15 +250,15 @@ class Leader(Role):
         assert claim is not None
         try:
             found, _ = await claim.remote.read_manifest()
-            if found.removed or found.writer_rank != claim.uploader.writer:
+            if found.removed or found.generation_and_epoch != claim.uploader.writer:
                 raise ConflictError(f"the manifest in {claim.remote.prefix} has changed")
         except (ConflictError, MissingObjectError, DamagedObjectError):
             claim.held = False
-            self._drop_upload()
+            self._cancel_upload()
             self.wake()
             raise
 
-    def _drop_upload(self) -> None:
+    def _cancel_upload(self) -> None:
         """A sweep deletes what it has sent."""
         if self._sending is not None:
             self._sending.cancel()
@@ -273,7 +279,7 @@ class Leader(Role):
             self._start_since = self.local.log_start, now
         elif now >= since + machine.SETTLE_S:
             # The followers of a node that is cut off have not heard of the log start.
-            await self._confirm_settings()
+            await self._confirm_settings_are_current()
             async with self.context.requests:
                 await sweeps.delete_chunks_below(claim, log_start)
             self._freed = log_start
@@ -286,7 +292,7 @@ class Leader(Role):
         async with self.context.requests:
             for aside in manifest.set_aside:
                 with contextlib.suppress(MissingObjectError):
-                    await claim.remote.read(aside.ref)
+                    await claim.remote.read_verified_object(aside.ref)
                     kept.append(aside)
             for aside in manifest.set_aside:
                 if aside not in kept:
@@ -306,7 +312,9 @@ class Leader(Role):
             if whole:
                 self._sweep_at = now + machine.SWEEP_S
         async with self.context.requests:
-            over = await self._sweep.step(claim, self.context.system.unskewed_now_ms(), self._pending_upload_stem)
+            over = await self._sweep.sweep_next_page(
+                claim, self.context.system.unskewed_now_ms(), self._pending_upload_stem
+            )
         if self._sweep.found_young:
             self._sweep_at = min(self._sweep_at, now + machine.GRACE_S)
         if over:

@@ -47,7 +47,7 @@ class Retry:
 
 def is_fenced(manifest: Manifest, writer: tuple[int, int]) -> bool:
     """Whether a newer generation or leader has claimed the manifest."""
-    return manifest.writer_rank > writer
+    return manifest.generation_and_epoch > writer
 
 
 def common_history_end(manifest: Manifest, local: LocalTier) -> int:
@@ -57,9 +57,12 @@ def common_history_end(manifest: Manifest, local: LocalTier) -> int:
     it does not contradict the manifest.
     """
     known_from = min(local.epochs[0][1], local.local_start) if local.epochs else local.local_start
-    ours, theirs = _epoch_end_offsets(local.epochs, local.end), _epoch_end_offsets(manifest.epochs, manifest.remote_end)
+    ours, theirs = (
+        _epoch_end_offsets(local.epochs, local.end),
+        _epoch_end_offsets(manifest.epochs, manifest.remote_end_offset),
+    )
     shared = (min(end, theirs[epoch]) for epoch, end in ours.items() if epoch in theirs)
-    return min(max((known_from, *shared)), manifest.remote_end)
+    return min(max((known_from, *shared)), manifest.remote_end_offset)
 
 
 def _epoch_end_offsets(epochs: list[tuple[int, int]], end: int) -> dict[int, int]:
@@ -81,15 +84,15 @@ def merge_leader_epochs(manifest: Manifest, local: LocalTier) -> list[tuple[int,
     cache = EpochCache(manifest.epochs)
     for epoch, start in local.epochs:
         cache.truncate_end(start)
-        cache.assign(epoch, start)
+        cache.record_epoch_start(epoch, start)
     cache.truncate_start(manifest.log_start)
-    cache.truncate_end(manifest.remote_end)
+    cache.truncate_end(manifest.remote_end_offset)
     return cache.entries
 
 
 def next_segment_to_upload(manifest: Manifest, local: LocalTier, config: LogConfig) -> ClosedSegment | None:
     """The segment that holds the remote end, if it may be uploaded."""
-    end = manifest.remote_end
+    end = manifest.remote_end_offset
     if config.remote_log_copy_disable or end < local.log_start:
         return None
     return next((segment for segment in local.segments if segment.base <= end < segment.end <= local.last_stable), None)
@@ -117,11 +120,13 @@ def _local_only_bytes(local: LocalTier, remote_end: int) -> int:
     return max(local.pending_bytes - sum(segment.size for segment in local.segments if segment.base < remote_end), 0)
 
 
-def may_delete(manifest: Manifest, stem: Stem) -> bool:
+def may_delete_orphan_object(manifest: Manifest, stem: Stem) -> bool:
     """Whether the claimant of this manifest may delete an object that the manifest does not name.
 
     What an earlier generation has left above the log start may be the only copy of records that ``recover`` has lost.
     """
-    if stem.writer_rank > manifest.writer_rank or any(aside.may_contain(stem) for aside in manifest.set_aside):
+    if stem.generation_and_epoch > manifest.generation_and_epoch or any(
+        aside.may_contain_objects_of(stem) for aside in manifest.set_aside
+    ):
         return False
     return stem.end <= manifest.log_start or stem.generation == manifest.generation

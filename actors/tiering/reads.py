@@ -113,7 +113,7 @@ class Reads(Component):
             index = await remote.read_index(segment)
         chunk = index.chunks_from(offset)[0]
         count = AHEAD if self.cache.is_unused_prefetch(remote, chunk) else 1
-        lane.reply(request, await self.cache.get(remote, index, chunk))
+        lane.reply(request, await self.cache.get_or_download_chunk(remote, index, chunk))
         if wish.ahead:
             self.cache.on_reader_reached_offset(remote, offset)
             # The reader meets an error itself, if it gets that far.
@@ -132,7 +132,7 @@ class Reads(Component):
 
     async def _search_by_timestamp(self, wish: m.SearchRemote, claim: Claim) -> m.OffsetFound:
         async with self._searches:
-            if claim.manifest.remote_end < wish.end:
+            if claim.manifest.remote_end_offset < wish.end:
                 raise _missing_offset_error(claim, wish.end - 1)
             search = TimeSearch(self._system.files, self.cache, self._line, claim.remote, claim.manifest.spans, wish)
             return await search.run()
@@ -141,7 +141,7 @@ class Reads(Component):
 def _missing_offset_error(claim: Claim, offset: int) -> StoreError:
     manifest = claim.manifest
     return StoreError(
-        f"offset {offset} is not in {claim.remote.prefix}, which has {manifest.log_start} up to {manifest.remote_end}"
+        f"offset {offset} is not in {claim.remote.prefix}, which has {manifest.log_start} up to {manifest.remote_end_offset}"
     )
 
 

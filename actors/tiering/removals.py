@@ -103,7 +103,7 @@ async def _fence_manifest(context: Context, prefix: str) -> None:
     (manifest, version), key = found, prefix + names.MANIFEST
     empty = replace(manifest, revision=manifest.revision + 1, spans=[], set_aside=[], removed=True)
     try:
-        await context.store.put_if_version(key, objects.encode(empty), version)
+        await context.store.put_if_version(key, objects.encode_object(empty), version)
     except StoreError:
         # A full store takes no write. A missing manifest fences as well, but it cannot be deleted under a condition.
         if await _read_own_manifest(context, prefix) != found:

@@ -58,6 +58,6 @@ class Role(Component, ABC):
         while True:
             self._woken.clear()
             self._alarm.cancel()
-            if (source := self.context.source_partition(self.local)) is not None:
-                self._alarm.set(max(await self.run_due_work(source), self.loop.time()))
+            if (source := self.context.find_tiered_partition(self.local)) is not None:
+                self._alarm.set_if_earlier(max(await self.run_due_work(source), self.loop.time()))
             await self._woken.wait()

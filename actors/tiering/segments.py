@@ -16,12 +16,12 @@ from logeion.log.disk.walk import Walk
 from logeion.log.formats import names, txn_index
 from logeion.log.formats.epochs import UNKNOWN, EpochCache
 from logeion.log.formats.txn_index import Ended
-from logeion.log.restart.tier import snapshot_at
+from logeion.log.restart.tier import producer_snapshot_at
 from logeion.log.transactions.producers import ProducerStates
 from logeion.tiering import chunks
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, Bytes, iter_headers, read_header, verify_crc
 from logeion.wire.errors import CorruptMessageError
-from logeion.wire.markers import read_marker
+from logeion.wire.markers import read_txn_marker
 
 from ..messages import ClosedSegment
 
@@ -61,8 +61,8 @@ class SegmentReader:
         self._directory, self._segment, self._epochs = directory, segment, EpochCache(epochs)
         self._name = names.segment_stem(segment.base) + names.LOG
         # The snapshots come first. If the log has got another history before, the epochs of the batches show it.
-        self.snapshot: bytes = snapshot_at(directory, segment.end, now_ms)
-        self._producers = ProducerStates.decode_snapshot(snapshot_at(directory, segment.base, now_ms))
+        self.snapshot: bytes = producer_snapshot_at(directory, segment.end, now_ms)
+        self._producers = ProducerStates.decode_snapshot(producer_snapshot_at(directory, segment.base, now_ms))
         self._gaps_end = gaps.gapless_from_offset(directory, compact=False)
         self._aborted: list[Ended] = []
         self._position, self._checked = 0, segment.base
@@ -87,7 +87,7 @@ class SegmentReader:
                     found.append(batches)
                     self.offset = batches.end
         except OSError as error:
-            raise wrap_os_error(error, "read", self._directory.path(self._name)) from error
+            raise wrap_os_error(error, "read", self._directory.file_path(self._name)) from error
         except CorruptMessageError as error:
             raise self._damage_error(self._name, str(error)) from None
         return found
@@ -142,7 +142,7 @@ class SegmentReader:
         if not header.is_control:
             self._producers.apply_batch(header, header.base_offset, 0)
             return None
-        return self._producers.apply_marker(header, read_marker(batch, header), header.base_offset, 0)
+        return self._producers.apply_marker(header, read_txn_marker(batch, header), header.base_offset, 0)
 
     def find_aborted_transactions(self, known: Outcomes) -> tuple[list[Ended], Outcomes]:
         """After the last chunk: the aborted transactions, and the outcomes of those that are open at the end.
@@ -171,7 +171,7 @@ class SegmentReader:
     def _aborts_from_txn_index(self) -> Iterator[Ended]:
         """The aborted transactions as local readers get them. Where a log has gaps, it may lack their markers."""
         for name, size in self._list_files_from(names.TXN_INDEX, self._segment.base):
-            for ended in txn_index.decode((self._directory.read(name, INDEX_MAX) or b"")[:size]):
+            for ended in txn_index.decode((self._directory.read_small_file(name, INDEX_MAX) or b"")[:size]):
                 if ended.first_offset < self._segment.end and ended.last_offset >= self._start:
                     yield ended
                 if ended.stable_offset >= self._segment.end:
@@ -201,12 +201,12 @@ class SegmentReader:
                         if header.is_transactional and (ended := self._track_transaction(header, batch)):
                             yield ended
             except OSError as error:
-                raise wrap_os_error(error, "read", directory.path(name)) from error
+                raise wrap_os_error(error, "read", directory.file_path(name)) from error
             except CorruptMessageError as error:
                 raise self._damage_error(name, str(error)) from None
             if walk.fault:
                 raise self._damage_error(name, f"at byte {walk.position}: {walk.fault}")
 
     def _damage_error(self, name: str, reason: str) -> DamageError:
-        path = self._directory.path(name)
+        path = self._directory.file_path(name)
         return DamageError(f"{path} is damaged: {reason}; see `logeion log verify`", path)

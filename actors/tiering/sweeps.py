@@ -22,7 +22,7 @@ class Sweep:
         self.found_young: bool = False
         self._after = ""
 
-    async def step(self, claim: Claim, now_ms: int, uploading: Stem | None) -> bool:
+    async def sweep_next_page(self, claim: Claim, now_ms: int, uploading: Stem | None) -> bool:
         """Deal with one page of the listing; returns whether the pass is over. Raises ``StoreError``."""
         remote, manifest = claim.remote, claim.manifest
         page = await remote.store.list(remote.prefix, after=self._after, limit=stores.PAGE_MAX)
@@ -32,7 +32,7 @@ class Sweep:
             if stem is None or stem == uploading:
                 continue
             over |= not self.whole and stem.start >= manifest.log_start
-            if not machine.may_delete(manifest, stem):
+            if not machine.may_delete_orphan_object(manifest, stem):
                 continue
             if stem.end <= manifest.log_start:
                 keys.append(key)
@@ -62,7 +62,7 @@ async def delete_chunks_below(claim: Claim, log_start: int) -> None:
         return (
             name.endswith(names.CHUNK)
             and stem.end <= end
-            and not any(aside.may_contain(stem) for aside in stored.set_aside)
+            and not any(aside.may_contain_objects_of(stem) for aside in stored.set_aside)
         )
 
     await _delete_matching_objects(claim, "", end, should_delete)
@@ -72,7 +72,11 @@ async def delete_set_aside_objects(claim: Claim, aside: SetAside, kept: list[Set
     """Delete the objects that only this set-aside manifest has kept, of any generation."""
 
     async def should_delete(name: str, stem: Stem) -> bool:
-        if stem == uploading or not aside.may_contain(stem) or any(other.may_contain(stem) for other in kept):
+        if (
+            stem == uploading
+            or not aside.may_contain_objects_of(stem)
+            or any(other.may_contain_objects_of(stem) for other in kept)
+        ):
             return False
         return not await claim.remote.spans_contain_stem(claim.stored.spans, stem)
 
@@ -88,7 +92,11 @@ async def _delete_matching_objects(
         keys = []
         for key, _, _ in page:
             stem = names.parse_stem(name := key.removeprefix(prefix))
-            if stem is not None and stem.writer_rank <= claim.stored.writer_rank and await goes(name, stem):
+            if (
+                stem is not None
+                and stem.generation_and_epoch <= claim.stored.generation_and_epoch
+                and await goes(name, stem)
+            ):
                 keys.append(key)
         if keys:
             # No write has fenced other leaders, and a newer one may need these objects.

@@ -62,10 +62,10 @@ class TimeSearch:
 
     async def _search_chunk(self, index: Index, chunk: Chunk) -> bool:
         """Whether the search ends here."""
-        cached = await self._cache.get(self._remote, index, chunk)
+        cached = await self._cache.get_or_download_chunk(self._remote, index, chunk)
         path = f"{self._cache.directory}/{cached.name}"
         try:
-            return await self._line.run(self._search_file(Descriptor(self._files, path), cached.size, path))
+            return await self._line.run_job(self._search_file(Descriptor(self._files, path), cached.size, path))
         except OSError as error:
             raise wrap_os_error(error, "read", path) from error
 

@@ -10,10 +10,10 @@ from functools import partial
 from typing import TypeVar
 
 from logeion.log.disk.store import Store
-from logeion.log.restart.tier import snapshot_at
+from logeion.log.restart.tier import producer_snapshot_at
 from logeion.tiering import names, objects
 from logeion.tiering.chunks import Chunk, Index
-from logeion.tiering.manifest import Span, page_span, spans_filling_page
+from logeion.tiering.manifest import Span, build_page_span, spans_filling_page
 from logeion.tiering.names import Stem
 from logeion.tiering.objects import DamagedObjectError, Ref
 from logeion.tiering.remote_log import RemoteLog
@@ -85,11 +85,11 @@ class Uploader:
         """Write a small object, and check what the store has."""
         ref = Ref.from_data(name, data)
         await retry_write(partial(self.remote.store.put, self.remote.prefix + name, data), ATTEMPTS)
-        await self._verify(ref)
+        await self._verify_by_reading_back(ref)
         return ref
 
-    async def _verify(self, ref: Ref) -> None:
-        await self.remote.read(ref)
+    async def _verify_by_reading_back(self, ref: Ref) -> None:
+        await self.remote.read_verified_object(ref)
 
     async def upload_segment(self, upload: Upload, segment: ClosedSegment, epochs: list[tuple[int, int]]) -> None:
         """Send what the store lacks of a local segment, and set ``upload.span``."""
@@ -110,7 +110,7 @@ class Uploader:
                     partial(reader.find_aborted_transactions, self._outcomes)
                 )
             except StorageError:
-                await self._discard(upload)
+                await self._delete_objects_and_restart(upload)
                 raise
             index = Index(chunks, aborted, reader.snapshot)
             upload.span = await self._upload_index(upload, index, reader.modified_ms, reader.last_crc)
@@ -142,29 +142,29 @@ class Uploader:
         snapshot, crc = index.snapshot, segment.last_crc if end == segment.end else None
         if end < segment.end:
             snapshot = await context.run_in_thread(
-                partial(snapshot_at, self._directory, end, context.system.unskewed_now_ms())
+                partial(producer_snapshot_at, self._directory, end, context.system.unskewed_now_ms())
             )
         chunks: list[Chunk] = []
         async with context.copies:
             try:
                 for chunk in index.chunks_from(start):
                     if chunk.start < end:
-                        data = bytes(await self.remote.read(chunk.ref))
+                        data = bytes(await self.remote.read_verified_object(chunk.ref))
                         batches = batches_in_range(data, max(chunk.start, start), min(chunk.end, end))
                         chunks += await self._upload_chunks(upload, len(chunks), [batches])
                 index = Index(chunks, index.aborted_in_range(start, end), snapshot)
                 return await self._upload_index(upload, index, segment.youngest_ms, crc)
             except StoreError:
-                await self._discard(upload)
+                await self._delete_objects_and_restart(upload)
                 raise
 
     async def pack_spans_into_pages(self, spans: list[Span]) -> list[Span]:
         """The same segments, after the last spans have moved into the pages that they fill."""
         while full := spans_filling_page(spans):
             ref = await self.put_and_verify(
-                f"{self.new_object_stem(full[0].start, full[-1].end)}{names.PAGE}", objects.encode(full)
+                f"{self.new_object_stem(full[0].start, full[-1].end)}{names.PAGE}", objects.encode_object(full)
             )
-            spans = [*spans[: -len(full)], page_span(full, ref)]
+            spans = [*spans[: -len(full)], build_page_span(full, ref)]
         return spans
 
     async def _upload_chunks(self, upload: Upload, first: int, contents: list[Batches]) -> list[Chunk]:
@@ -177,7 +177,7 @@ class Uploader:
 
     async def _upload_index(self, upload: Upload, index: Index, modified_ms: int, last_crc: int | None) -> Span:
         stem, name = upload.stem, f"{upload.stem}{names.INDEX}"
-        await self._put_objects_with_retries(upload, {name: objects.encode(index)})
+        await self._put_objects_with_retries(upload, {name: objects.encode_object(index)})
         size = sum(chunk.ref.size for chunk in index.chunks)
         newest = max(chunk.max_timestamp for chunk in index.chunks)
         youngest = newest if newest >= 0 else modified_ms
@@ -188,7 +188,7 @@ class Uploader:
         for name, data in named.items():
             if upload.refs.setdefault(name, ref := Ref.from_data(name, data)) != ref:
                 # A late write of the first content could replace the second.
-                await self._discard(upload)
+                await self._delete_objects_and_restart(upload)
                 raise StoreError(f"the content of {name} has changed during its upload")
         failures = 0
         while lacking := [name for name in named if name not in upload.verified]:
@@ -213,13 +213,13 @@ class Uploader:
                 await self.remote.store.put(self.remote.prefix + name, data)
                 upload.written.add(name)
             try:
-                await self._verify(upload.refs[name])
+                await self._verify_by_reading_back(upload.refs[name])
             except (MissingObjectError, DamagedObjectError):
                 upload.written.remove(name)
                 raise
             upload.verified.add(name)
 
-    async def _discard(self, upload: Upload) -> None:
+    async def _delete_objects_and_restart(self, upload: Upload) -> None:
         """Delete the objects, and begin anew. Otherwise a lasting failure would fill the store before a sweep."""
         keys = [self.remote.prefix + name for name in upload.refs]
         upload.stem = self.new_object_stem(upload.stem.start, upload.stem.end)

@@ -13,7 +13,7 @@ from logeion.wire.records import Record
 from .. import messages as m
 from ..component import handles
 from ..lanes.lane import Lane
-from ..rules.transactions_topic import transactions_socket
+from ..rules.transactions_topic import transactions_socket_name
 from ..runtime.cluster.leader_lanes import LeaderLanes
 from ..runtime.cluster.topics import Topics
 from ..runtime.loop.pacer import Line
@@ -48,7 +48,7 @@ class TransactionShell(StateLogShell):
     def __init__(self, spec: CompanionSpec, system: System) -> None:
         super().__init__(spec, system)
         self._epoch = spec.epoch
-        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
+        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket_name, self.suspicion)
         self._topics: Topics = Topics(
             self.system, spec.run_dir, lambda: self._leaders.on_metadata_changed(self._topics.image)
         )
@@ -62,11 +62,11 @@ class TransactionShell(StateLogShell):
         self._topics.start()
         end = await self.fence_other_writers(WRITER)
         newest: dict[bytes, bytes | None] = {}
-        await self.replay(end, newest.__setitem__)
+        await self.replay_log(end, newest.__setitem__)
         self.machine = TransactionMachine(self.config.transactions, end, self._epoch)
-        effects = await Line(self.system.pacer, self.loop).run(self._load_transactions(newest))
+        effects = await Line(self.system.pacer, self.loop).run_job(self._load_transactions(newest))
         self.machine.expiry_delay.begin(self.loop.time())
-        self.listen(transactions_socket(spec.topic_id, spec.partition))
+        self.listen(transactions_socket_name(spec.topic_id, spec.partition))
         self._apply_effects(effects)
         self.call_later(IDLE_TICK_S, self._on_idle_timer)
 
@@ -87,7 +87,7 @@ class TransactionShell(StateLogShell):
             return
         if isinstance(message, m.Enlist):
             self._markers.metadata_needed = max(self._markers.metadata_needed, message.applied)
-        self._apply_effects(self.machine.handle((lane, request), message, self.system.now_ms()))
+        self._apply_effects(self.machine.handle_request((lane, request), message, self.system.now_ms()))
 
     @handles(m.ListTransactions)
     def _on_list_transactions(self, lane: Lane, request: int, message: m.ListTransactions) -> None:
@@ -101,14 +101,14 @@ class TransactionShell(StateLogShell):
 
     def _on_idle_timer(self) -> None:
         self.call_later(IDLE_TICK_S, self._on_idle_timer)
-        self._tick_soon()
+        self._schedule_timeout_check()
 
-    def _tick_soon(self) -> None:
+    def _schedule_timeout_check(self) -> None:
         if not self._ticking:
             self._ticking = True
-            self.call_later(TICK_S, self._tick, self.loop.time() + TICK_S)
+            self.call_later(TICK_S, self._check_timeouts, self.loop.time() + TICK_S)
 
-    def _tick(self, planned: float) -> None:
+    def _check_timeouts(self, planned: float) -> None:
         """A late tick ends only what was due at its planned time: a commit may lie unread since then.
 
         A stall extends no timeout beyond the next tick, because consumers wait for each open transaction.
@@ -117,10 +117,10 @@ class TransactionShell(StateLogShell):
         self._apply_effects(self.machine.check_clock_jump(mono, now_ms))
         now_ms -= int((mono - planned) * 1000)
         self._apply_effects(self.machine.on_timer(now_ms))
-        self._flush()
+        self._write_pending_records()
         self._ticking = False
-        if self._unsent or self.machine.has_deadlines(now_ms + int(IDLE_TICK_S * 1000)):
-            self._tick_soon()
+        if self._unsent or self.machine.has_deadline_before(now_ms + int(IDLE_TICK_S * 1000)):
+            self._schedule_timeout_check()
 
     # Effects
 
@@ -134,15 +134,15 @@ class TransactionShell(StateLogShell):
                 if isinstance(effect.message, m.Refused) and effect.message.reason.endswith(f"({IDS_LIMIT})"):
                     self.limit_reports.report_refusal(IDS_LIMIT, "new transactional ids are refused")
             elif isinstance(effect, Mark):
-                self._markers.write(effect)
+                self._markers.start_writing_markers(effect)
             else:
                 log.info("the transaction of %r has timed out and is aborted", effect.transactional_id)
         if not self._flushing and self.machine.awaited > self.machine.made - len(self._unsent):
             self._flushing = True
-            self.loop.call_soon(self._flush)
-        self._tick_soon()
+            self.loop.call_soon(self._write_pending_records)
+        self._schedule_timeout_check()
 
-    def _flush(self) -> None:
+    def _write_pending_records(self) -> None:
         self._flushing = False
         waiting = self._unsent
         while waiting and self.writer.can_send_now:
@@ -152,5 +152,5 @@ class TransactionShell(StateLogShell):
                 key, value = records.encode(*waiting.popleft())
                 batch.append(Record(key=key, value=value))
                 size += len(key) + len(value or b"")
-            self.writer.write(batch, at_once=True)
+            self.writer.append_records(batch, at_once=True)
             self.writer.call_when_committed(partial(self._on_records_committed, self.machine.made - len(waiting)))

@@ -119,7 +119,7 @@ class TransactionMachine:
         self._enter_state(name, transaction)
         return self._drain_effects()
 
-    def handle(self, token: Hashable, request: Request, now_ms: int) -> list[Effect]:
+    def handle_request(self, token: Hashable, request: Request, now_ms: int) -> list[Effect]:
         """Decide a producer's request. Exactly one ``Answer`` with this token follows."""
         self._dispatch_request(token, request, now_ms)
         return self._drain_effects()
@@ -183,7 +183,7 @@ class TransactionMachine:
             del self.transactions[name], self._expiries[0]
         return self._drain_effects()
 
-    def has_deadlines(self, until_ms: int) -> bool:
+    def has_deadline_before(self, until_ms: int) -> bool:
         """Whether ``on_timer`` may have work before this time."""
         return bool(self._timeouts or self._parked) or bool(self._expiries and self._expiries[0][0] < until_ms)
 
@@ -230,7 +230,7 @@ class TransactionMachine:
         return self._grant_producer_epoch(name, states.init_producer_epoch(known, request, now_ms))
 
     def _add_or_verify_partitions(self, request: m.Enlist, now_ms: int) -> m.Message | None:
-        known = states.check_producer(self.transactions.get(request.transactional_id), request)
+        known = states.require_current_producer(self.transactions.get(request.transactional_id), request)
         if not request.add:
             present = known.partitions if known.state == ONGOING else ()
             return m.Enlisted(missing=[partition for partition in request.partitions if partition not in present])

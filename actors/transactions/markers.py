@@ -55,7 +55,7 @@ class Markers(Component):
         self._missing: dict[str, int] = {}
         self._unanswered: Counter[str] = Counter()
 
-    def write(self, mark: Mark) -> None:
+    def start_writing_markers(self, mark: Mark) -> None:
         """Begin to write this transaction's markers."""
         # One more than the partitions, so that a transaction without partitions ends too.
         self._missing[mark.transactional_id] = len(mark.transaction.partitions) + 1
@@ -70,7 +70,7 @@ class Markers(Component):
 
     def _send_marker(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
         topics, transaction = self._topics, mark.transaction
-        if not topics.known.is_set() or topics.applied < self.metadata_needed:
+        if not topics.known.is_set() or topics.applied_offset < self.metadata_needed:
             self._schedule_retry(mark, partition, failures, "this node's metadata is behind")
             return
         topic = topics.image.topic(partition[0])
@@ -90,7 +90,7 @@ class Markers(Component):
         )
         self._unanswered[mark.transactional_id] += not failures
         on_reply = partial(self._on_marker_response, mark, partition, failures)
-        self._lanes.call(topics.image, state, message, on_reply, WRITE_MS / 1000 + 1.0)
+        self._lanes.call_leader(topics.image, state, message, on_reply, WRITE_MS / 1000 + 1.0)
 
     def _on_marker_response(
         self, mark: Mark, partition: NamedPartition, failures: int, reply: AnyMessage | LaneError

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from logeion.wire.errors import MalformedError
 from logeion.wire.fields import Int8, Int16, Int32, Int64, Since, String, Struct, Tagged
-from logeion.wire.stored import decode_stored, encode_stored
+from logeion.wire.stored import decode_internal_topic_struct, encode_internal_topic_struct
 
 from .states import COMPLETE_ABORT, EMPTY, Transaction
 
@@ -48,7 +48,7 @@ class TransactionLogValue(Struct):
 
 def encode(transactional_id: str, transaction: Transaction | None) -> tuple[bytes, bytes | None]:
     """The key and value of this state. An id that has expired has no state and no value."""
-    key = _KEY_HEAD + encode_stored(TransactionLogKey(transactional_id), KEY_VERSION, False)
+    key = _KEY_HEAD + encode_internal_topic_struct(TransactionLogKey(transactional_id), KEY_VERSION, False)
     if transaction is None:
         return key, None
     topics: dict[str, list[int]] = {}
@@ -67,7 +67,7 @@ def encode(transactional_id: str, transaction: Transaction | None) -> tuple[byte
         client_transaction_version=transaction.version,
         previous_producer_epoch=transaction.previous_epoch,
     )
-    return key, _VALUE_HEAD + encode_stored(value, VALUE_VERSION, True)
+    return key, _VALUE_HEAD + encode_internal_topic_struct(value, VALUE_VERSION, True)
 
 
 def decode(key: bytes, value: bytes | None) -> tuple[str, Transaction] | None:
@@ -77,14 +77,16 @@ def decode(key: bytes, value: bytes | None) -> tuple[str, Transaction] | None:
     """
     if value is None or not key.startswith(_KEY_HEAD):
         return None
-    return decode_stored(TransactionLogKey, key, KEY_VERSION, False, 2).transactional_id, _decode_value(value)
+    return decode_internal_topic_struct(TransactionLogKey, key, KEY_VERSION, False, 2).transactional_id, _decode_value(
+        value
+    )
 
 
 def _decode_value(data: bytes) -> Transaction:
     version = int.from_bytes(data[:2])
     if version > VALUE_VERSION:
         raise MalformedError(f"a transaction's record has the version {version}: upgrade this node")
-    value = decode_stored(TransactionLogValue, data, version, version > 0, 2)
+    value = decode_internal_topic_struct(TransactionLogValue, data, version, version > 0, 2)
     if not EMPTY <= value.status <= COMPLETE_ABORT:
         raise MalformedError(f"a transaction's record has the unknown state {value.status}: upgrade this node")
     partitions = frozenset(

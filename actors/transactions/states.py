@@ -68,7 +68,7 @@ class Transaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return request.producer_id == producer_id and request.producer_epoch == self.previous_epoch >= 0
 
 
-def check_producer(known: Transaction | None, request: Request) -> Transaction:
+def require_current_producer(known: Transaction | None, request: Request) -> Transaction:
     """The id's state, if the request comes from the id's present producer."""
     if known is not None and known.has_current_epoch(request):
         return known
@@ -138,7 +138,7 @@ def prepare_commit_or_abort(known: Transaction | None, request: EndTransaction, 
             if known.epoch <= LAST_EPOCH
             else complete_transaction(replace(known, next_id=request.spare_id), now_ms)
         )
-    known = check_producer(known, request)
+    known = require_current_producer(known, request)
     if known.state != ONGOING:
         if not bumps:
             _check_repeated_end_txn(known, request)

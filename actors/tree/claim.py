@@ -98,13 +98,13 @@ def lock_data_directory(directory: Path, fresh: bool, mark: str = META) -> Claim
         reserve.release_space_for_start(str(directory if mark == META else directory / "node-1"))
         _make_run_dir(directory)
         if not fresh:
-            _check_owner(directory)
+            _check_file_access(directory)
     except OSError as error:
         raise unusable_directory_error(directory, error) from error
     return Claim(directory, lock, tree)
 
 
-def check_hard_links(directory: Path) -> None:
+def require_hard_link_support(directory: Path) -> None:
     """Compaction and truncation need hard links. The directory must be claimed. Raises ``StartError``."""
     link = directory / "run" / "link-trial"
     try:
@@ -119,7 +119,7 @@ def check_hard_links(directory: Path) -> None:
             ) from error
 
 
-def check_usable(directory: Path) -> bool:
+def check_access_and_detect_node(directory: Path) -> bool:
     """Raise the ``StartError`` of a claim that lacks rights, but change nothing. Returns whether a node runs here."""
     try:
         nearest = next(path for path in (directory, *directory.parents) if os.path.lexists(path))
@@ -129,7 +129,7 @@ def check_usable(directory: Path) -> bool:
             if path.exists() and not os.access(path, os.W_OK):
                 raise PermissionError(errno.EACCES, "cannot be written by this user", str(path))
         with contextlib.suppress(FileNotFoundError):
-            _check_owner(directory)
+            _check_file_access(directory)
             # A start waits for this lock, so it does not fail while the check holds the lock.
             with open(directory / TREE_LOCK, "r+b") as tree:
                 return not _try_lock(tree.fileno())
@@ -201,7 +201,7 @@ def _check_logeion_directory(directory: Path, mark: str) -> None:
             )
 
 
-def _check_owner(directory: Path) -> None:
+def _check_file_access(directory: Path) -> None:
     """Check that this user may use the node's files: after a ``sudo logeion``, some of them may belong to root. Raises
     ``PermissionError``."""
     for entry in directory.iterdir():

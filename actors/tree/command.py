@@ -33,24 +33,32 @@ from ..restarts import Restarts
 from ..runtime import signals
 from ..runtime.faults import node_faults
 from ..runtime.files import reserve
-from ..runtime.object_store import check_store, check_store_settings
+from ..runtime.object_store import check_store_settings, probe_object_store
 from ..runtime.output import stdio
 from ..runtime.output.log_format import set_up_logging
 from ..runtime.process.processes import reap_children
 from ..runtime.process.thespian_traps import install_workarounds as install_traps
-from ..runtime.process.thespian_traps import keep_open
-from ..runtime.shell import FAILURE, shell_class
+from ..runtime.process.thespian_traps import keep_open_in_children
+from ..runtime.shell import FAILURE, load_shell_class
 from ..runtime.specs import ActorSpec
 from ..settings.addresses import advertised_host_port
 from ..settings.config import Config
 from ..settings.loading import Loaded
 from . import generation
-from .claim import Claim, StartError, check_hard_links, check_usable, clear_run_dir, erase_data, lock_data_directory
+from .claim import (
+    Claim,
+    StartError,
+    check_access_and_detect_node,
+    clear_run_dir,
+    erase_data,
+    lock_data_directory,
+    require_hard_link_support,
+)
 from .hang_detector import DISK_MAX_S
-from .image_settings import mark_directory
+from .image_settings import mark_directory_for_kafka_vars
 from .options import (
     Options,
-    check_cluster,
+    check_cluster_settings,
     check_directory_layout,
     check_tied_fd,
     count_nodes_in_directory,
@@ -90,12 +98,12 @@ def run(
 
     ``then`` gets the data directory and the details whenever a tree has become ready.
     """
-    stdio.install_outlets()
+    stdio.install_nonblocking_stdio()
     try:
         check_tied_fd(options.tied_to_fd)
         config, directory, loaded = _load_and_check_settings(options, defaults)
         held = lock_data_directory(directory, options.fresh)
-        check_hard_links(directory)
+        require_hard_link_support(directory)
         # Imported only now, so that errors in the arguments are reported without delay.
         from .inspection import check_directory_identity
 
@@ -108,7 +116,7 @@ def run(
         check_directory_identity(directory, config.node.id)
         generation.check_or_init_generation(directory, config.cluster.generation)
         if loaded.obeys_kafka:
-            mark_directory(directory)
+            mark_directory_for_kafka_vars(directory)
     except (ConfigError, StartError) as error:
         return report_start_error(error, config_file=options.config_file)
     set_up_logging(config.log, f"command/{config.node.id}")
@@ -136,13 +144,13 @@ def run(
 def run_preflight_checks(options: Options, defaults: Mapping[str, object]) -> int:
     """Refuse what a start, the node's peers or its store would refuse. Leaves no change; returns the exit code."""
     from .inspection import check_directory_identity
-    from .peer_check import check_peers
+    from .peer_check import check_voters_accept_node
 
     try:
         config, directory, loaded = _load_and_check_settings(options, defaults)
         if found := find_certificate_problems(config):
             raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
-        node_runs = check_usable(directory)
+        node_runs = check_access_and_detect_node(directory)
         Ports(node_runs=node_runs).check_available(config)
         if options.ready_file is not None:
             remove_ready_files(options.ready_file, only_check=True)
@@ -150,9 +158,13 @@ def run_preflight_checks(options: Options, defaults: Mapping[str, object]) -> in
             check_directory_identity(directory, config.node.id)
         if count_nodes_in_directory(directory):
             generation.check_or_init_generation(directory, config.cluster.generation)
-        if config.tiering.on:
-            check_store(config.tiering)
-        warnings = [*loaded.warnings, *security_warnings(config), *check_peers(config, directory, node_runs=node_runs)]
+        if config.tiering.is_enabled:
+            probe_object_store(config.tiering)
+        warnings = [
+            *loaded.warnings,
+            *security_warnings(config),
+            *check_voters_accept_node(config, directory, node_runs=node_runs),
+        ]
     except (ConfigError, StartError) as error:
         return report_start_error(error, config_file=options.config_file)
     for warning in warnings:
@@ -170,7 +182,7 @@ def _load_and_check_settings(options: Options, defaults: Mapping[str, object] | 
     if config.cluster.voters and loaded.origins["node.id"] == "default":
         raise ConfigError("node.id is not set; each node of a cluster needs its own number")
     check_listeners(config)
-    check_cluster(config)
+    check_cluster_settings(config)
     check_store_settings(config.tiering)
     configured_admin_token(config)
     if options.guarded:
@@ -196,9 +208,9 @@ def print_failure(cause: str, hint: str) -> int:
     return EXIT_FAILED
 
 
-def log_build() -> None:
+def log_build_info() -> None:
     build = builds.describe_build()
-    log.info("build: %s", "; ".join(filter(None, (build, support.build_hint(build)))))
+    log.info("build: %s", "; ".join(filter(None, (build, support.format_compile_advice(build)))))
 
 
 class Command:
@@ -237,7 +249,7 @@ class Command:
         self._tie = tied_to_fd
         self._tie_closed = False
         self._held = held
-        keep_open(held.tree)
+        keep_open_in_children(held.tree)
         self._wake_in, self._wake_out = host.open_wakeup_pipe()
 
     def run(self, *, reloads: bool = False) -> int:
@@ -251,7 +263,7 @@ class Command:
         # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
         for warning in (*find_certificate_problems(self.config), *security_warnings(self.config)):
             log.warning("%s", warning)
-        log_build()
+        log_build_info()
         preload_actor_modules(self.config)
         trees = Restarts(KINDS["supervisor"].restart)
         served = False
@@ -319,7 +331,7 @@ class Command:
             node=node,
             incarnation=time.time_ns(),
             data_dir=str(self.directory),
-            config=self.config.with_gateways().with_memory().encode(),
+            config=self.config.with_gateway_count().with_memory_budget().encode(),
         )
         return self._root.start(Supervisor, spec)
 
@@ -381,8 +393,8 @@ class Command:
             "node": ready.node,
             "listeners": ready.listeners,
             "endpoints": {
-                listener.label: {"protocol": listener.protocol, "address": advertised_host_port(listener)}
-                for listener in self.config.listeners.all()
+                listener.effective_name: {"protocol": listener.protocol, "address": advertised_host_port(listener)}
+                for listener in self.config.listeners.all_listeners()
             },
             "admin": ready.admin,
             "console": console_address(self.config, ready.admin[0]),
@@ -391,7 +403,7 @@ class Command:
             "pid": os.getpid(),
             "admin_pid": self._root.admin,
             "supervisor_pid": self._root.supervisor,
-            "role": "controller,broker" if ready.node in (self.config.voters() or [ready.node]) else "broker",
+            "role": "controller,broker" if ready.node in (self.config.voter_addresses() or [ready.node]) else "broker",
             "leads": ready.leads,
             "advertises": self.config.listeners.advertise or ready.listeners[0],
             "actors": [{"id": a.actor, "kind": a.kind, "pid": a.pid} for a in ready.actors],
@@ -430,7 +442,7 @@ class Command:
                     self._simulate_outage(outage)
                     if not outage.paused:
                         return ON_PURPOSE
-                cause = self._root.exit_reason() or hangs.check_processes(
+                cause = self._root.exit_reason() or hangs.check_for_hung_processes(
                     {descriptor for descriptor, _ in events}, time.monotonic()
                 )
                 if cause or self._held.directory_lost_error() is not None:
@@ -451,7 +463,7 @@ class Command:
             node_faults.run_outage(
                 self.config, outage, lambda: signals.freeze_process_tree(os.getpid()), self._should_stop
             )
-            signals.send_signal(host.descendants([os.getpid()]), signal.SIGCONT)
+            signals.send_signal(host.pids_with_descendants([os.getpid()]), signal.SIGCONT)
         else:
             node_faults.run_outage(self.config, outage, self._root.kill_tree, self._should_stop)
 
@@ -494,7 +506,7 @@ class Command:
         hangs = Hangs(self.directory / "run", self._root.supervisor, hung_s, poll, now, node=False)
         readable: set[int] = set()
         while self._stop_signals < 2 and now < deadline and not supervisor & readable:
-            if cause := hangs.check_processes(readable, now):
+            if cause := hangs.check_for_hung_processes(readable, now):
                 log.warning("the stop kills the tree: %s", cause)
                 break
             readable = {descriptor for descriptor, _ in poll.poll(hangs.ms_until_next_check(now))}
@@ -518,7 +530,7 @@ def preload_actor_modules(config: Config) -> None:
     """Import the modules that the children run, so that all children share their memory and need not import them."""
     for kind in KINDS.values():
         if kind.preloaded and config.runs_actor_kind(kind.name):
-            shell_class(kind.name)
+            load_shell_class(kind.name)
     from logeion.wire import apis
 
     assert apis.APIS

@@ -11,7 +11,7 @@ from .claim import META, StartError, unusable_directory_error
 NAME = "generation"
 
 
-def read(directory: Path) -> int:
+def read_generation(directory: Path) -> int:
     """0 without the file. Raises ``StartError``."""
     try:
         return int(Files().read_file(str(directory / NAME), 64))
@@ -25,7 +25,7 @@ def read(directory: Path) -> int:
         ) from error
 
 
-def write(directory: Path, generation: int) -> None:
+def write_generation(directory: Path, generation: int) -> None:
     """Write the file durably, after all earlier renames in the directory. Raises ``StartError``."""
     files = Files()
     try:
@@ -38,7 +38,7 @@ def write(directory: Path, generation: int) -> None:
 
 def check_or_init_generation(directory: Path, wanted: int) -> None:
     """Give a new data directory this generation. Raises ``StartError`` for data of another generation."""
-    found = read(directory)
+    found = read_generation(directory)
     if found == wanted:
         return
     if (directory / META).exists():
@@ -47,4 +47,4 @@ def check_or_init_generation(directory: Path, wanted: int) -> None:
             f"{directory} has data of generation {found}, but cluster.generation is {wanted}",
             hint if found < wanted else f"set cluster.generation = {found}",
         )
-    write(directory, wanted)
+    write_generation(directory, wanted)

@@ -33,7 +33,7 @@ class Look(NamedTuple):
     ticks: int
 
     @property
-    def stopped(self) -> bool:
+    def is_suspended(self) -> bool:
         """Whether the process is suspended."""
         return bool(self.states) and all(state in STOPPED for state in self.states)
 
@@ -41,7 +41,7 @@ class Look(NamedTuple):
 def _may_be_working(had: RunTime, now: float, look: Look, most_s: float) -> bool:
     """Count this look, and return whether the process may be at work."""
     unseen = had.has_no_sample
-    return (had.add_sample(now, *look, most_s=most_s) or unseen) and not look.stopped
+    return (had.add_sample(now, *look, most_s=most_s) or unseen) and not look.is_suspended
 
 
 class HangDetector:
@@ -81,7 +81,7 @@ class HangDetector:
             self._still = now
         self.due = now + LOOK_S
         silent = f"no sign of life for {now - self._asked:.1f} s"
-        if look.stopped and now - self._asked >= self._hung_s:
+        if look.is_suspended and now - self._asked >= self._hung_s:
             return f"{silent}: the process is stopped"
         if now - self._still >= self._hung_s:
             return f"{silent}: the process sleeps"

@@ -17,7 +17,7 @@ import msgspec
 
 from logeion import host
 
-from ..lanes.lane import ANSWER, pack, parse_frame_size, socket_path, unpack
+from ..lanes.lane import ANSWER, decode_frame, encode_frame, parse_frame_size, socket_path
 from ..lanes.stream import FrameError
 from ..messages import Hello, Ping, Pong
 from ..runtime.process.supervisor_lane import LIFE
@@ -119,7 +119,7 @@ class NodeLine(Line):
                 raise FrameError(f"a frame of {size} bytes")
             if len(self._data) < size:
                 break
-            number, message, _ = unpack(memoryview(self._data)[:size])
+            number, message, _ = decode_frame(memoryview(self._data)[:size])
             if isinstance(message, Hello):
                 self.pid: int = message.pid
             found = found or (number == 1 | ANSWER and isinstance(message, Pong))
@@ -154,7 +154,7 @@ class Hangs:
             self._watched.append((name, NodeLine(socket_path(run_dir, name), poll), HangDetector(hung_s, now)))
 
     def ms_until_next_check(self, now: float) -> int:
-        """The milliseconds until ``check_processes`` has something to do."""
+        """The milliseconds until ``check_for_hung_processes`` has something to do."""
         due = min((hang_detector.due for _, _, hang_detector in self._watched), default=now + NEVER_S)
         return max(0, int(1000 * (due - now)) + 1)
 
@@ -163,7 +163,7 @@ class Hangs:
         for _, line, _ in self._watched:
             line.close()
 
-    def check_processes(self, readable: set[int], now: float) -> str:
+    def check_for_hung_processes(self, readable: set[int], now: float) -> str:
         """Read answers, ask for signs of life, and check the processes that owe one. Returns why the whole tree must
         end, or an empty text.
 
@@ -204,4 +204,4 @@ def read_process_state(pid: int) -> Look:
 
 def _encode_frame(number: int, message: Hello | Ping) -> bytes:
     # A frame without a payload is one piece.
-    return b"".join(part for part in pack(number, message, ())[0] if isinstance(part, bytes))
+    return b"".join(part for part in encode_frame(number, message, ())[0] if isinstance(part, bytes))

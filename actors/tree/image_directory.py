@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from logeion import host
-from logeion.volumes import KAFKA_DIRS, SUBFOLDER, read_log_dirs
+from logeion.volumes import KAFKA_DIRS, SUBFOLDER, log_dirs_from_environment
 
 from .claim import META, NODES, TREE_LOCK
 
@@ -16,7 +16,7 @@ from .claim import META, NODES, TREE_LOCK
 IMAGE_UID = 9092
 
 
-def choose_directory(named: str, volume: str) -> tuple[str, str]:
+def choose_data_directory(named: str, volume: str) -> tuple[str, str]:
     """The data directory of the image's command, and the reason if that is not the variable's.
 
     Up to 0.3.0 that command ignored the variable. Such a container must still start, and keep its data.
@@ -42,7 +42,7 @@ def choose_default_directory(environment: Mapping[str, str], volume: str, *, is_
     """The directory that has a node's data. Otherwise Kafka's volume for a lone node, or else the image's volume."""
     if any(os.path.exists(os.path.join(volume, name)) for name in (META, NODES)):
         return volume
-    named, mounts = read_log_dirs(environment), _find_kafka_mounts(environment, volume)
+    named, mounts = log_dirs_from_environment(environment), _find_kafka_mounts(environment, volume)
     for directory in mounts:
         if _has_node_data(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
@@ -52,7 +52,7 @@ def choose_default_directory(environment: Mapping[str, str], volume: str, *, is_
     return volume
 
 
-def list_unused_volumes(environment: Mapping[str, str], volume: str, used: str) -> list[str]:
+def unused_volume_warnings(environment: Mapping[str, str], volume: str, used: str) -> list[str]:
     """A warning for each volume of Kafka's that does not hold the directory ``used``."""
     warnings: dict[str, str] = {}
     for directory, mount in _find_kafka_mounts(environment, volume).items():
@@ -103,7 +103,7 @@ def _find_kafka_mounts(environment: Mapping[str, str], volume: str) -> dict[str,
     """The mount point of each directory of Kafka's that is in a volume. Wurstmeister's image has /kafka."""
     return {
         directory: mount
-        for directory in (*read_log_dirs(environment), *KAFKA_DIRS, "/kafka")
+        for directory in (*log_dirs_from_environment(environment), *KAFKA_DIRS, "/kafka")
         if (mount := _find_mount(directory)) and mount != _find_mount(volume)
     }
 

@@ -25,7 +25,7 @@ def check_directory_identity(data_dir: Path, node: int) -> None:
     """Raises ``ConfigError`` for another node's data, ``StartError`` for an identity that is damaged or missing."""
     path = data_dir / identity.NAME
     try:
-        if identity.read(data_dir, node) is not None:
+        if identity.read_identity(data_dir, node) is not None:
             return
         cause = f"{path} is missing, though {data_dir} holds the data of a node"
     except StorageError as error:

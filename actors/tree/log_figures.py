@@ -60,11 +60,11 @@ def describe_logs(
         # During a disk job only plain attributes of the log may be read.
         held_back = end - log.last_stable_offset if leads and not resident.loop.suspended else 0
         idle_ms = shell.serving.describe_log().transaction_idle_ms if held_back else 0
-        trailing = end - shell.serving.records_end.offset if leads else 0
+        trailing = end - shell.serving.last_record_finder.offset if leads else 0
         ends = LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
         if held_back:
-            markers = end - held_back - shell.serving.records_end.read_committed_search.offset
-            ends = replace(ends, open_producer=log.producers.first_open_producer, stable_trailing=markers)
+            markers = end - held_back - shell.serving.last_record_finder.read_committed_search.offset
+            ends = replace(ends, open_producer=log.producer_states.oldest_open_txn_producer_id, stable_trailing=markers)
         logs.append(ends)
     return LogsDescribed(logs=logs, closed=closed, usage=process_usage() if asked.own else None)
 
@@ -119,7 +119,7 @@ def _compaction_backlog_warnings(residents: Collection[Resident]) -> list[str]:
     """The compactions that cannot keep up. Each replica compacts its own log, so followers count too."""
     shells = (resident.shell for resident in residents if not resident.ending)
     services = (shell.serving for shell in shells if isinstance(shell, LogShell) and shell.serves)
-    found = [warning for service in services if service and (warning := service.upkeep.compaction.warning)]
+    found = [warning for service in services if service and (warning := service.upkeep.compaction.backlog_warning)]
     if len(found) > NAMED_MAX:
         found[NAMED_MAX:] = [f"compaction cannot keep up in more replicas: {len(found) - NAMED_MAX:,}"]
     return found
@@ -129,7 +129,9 @@ def _writable_partitions(residents: Collection[Resident], only_internal: bool) -
     """The partitions whose leaders could take records, if the disk has room."""
     for resident, shell in _serving_leaders(residents):
         spec = shell.spec
-        hangs = shell.serving is not None and (shell.serving.syncer.overdue or shell.serving.upkeep.jobs.overdue)
+        hangs = shell.serving is not None and (
+            shell.serving.syncer.is_sync_overdue or shell.serving.upkeep.jobs.is_job_overdue
+        )
         if (
             not hangs
             and not resident.loop.work_metrics().paused
@@ -141,11 +143,11 @@ def _writable_partitions(residents: Collection[Resident], only_internal: bool) -
 def _run_background_searches(residents: Collection[Resident], may_read: MayRead) -> None:
     shells = (shell for resident, shell in _serving_leaders(residents) if not resident.loop.suspended)
     leaders = [shell.serving for shell in shells if shell.serving]
-    ends = [leader.records_end for leader in leaders]
+    ends = [leader.last_record_finder for leader in leaders]
     ends += (
-        leader.records_end.read_committed_search
+        leader.last_record_finder.read_committed_search
         for leader in leaders
-        if leader.log.producers.first_open_txn_offset() is not None
+        if leader.log.producer_states.first_open_txn_offset() is not None
     )
     due = sorted((end for end in ends if not end.is_exact), key=lambda shell: shell.searched_at)
     began = time.monotonic()

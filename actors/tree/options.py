@@ -9,14 +9,14 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.addresses import canonical_host, is_host, is_loopback
+from logeion.addresses import canonical_host, is_loopback, is_valid_host
 from logeion.wire.errors import ConfigError
 
 from ..settings.addresses import is_wildcard_host
 from ..settings.config import Config
 from ..settings.loading import Loaded
 from .claim import META, NODES, StartError, unusable_directory_error
-from .image_settings import load_with_image
+from .image_settings import load_config_with_image_layers
 from .secured import check_cluster_auth
 
 
@@ -82,7 +82,7 @@ def load_settings(options: Options, defaults: Mapping[str, object] | None = None
     if options.default_advertise:
         defaults["listeners.advertise"] = options.default_advertise
     try:
-        return load_with_image(
+        return load_config_with_image_layers(
             options.config_file,
             os.environ,
             settings_from_flags(options),
@@ -158,11 +158,16 @@ def require_secret_if_exposed(config: Config) -> None:
     settings = (
         *(
             ("listeners.bind", listener.bind)
-            for listener in config.listeners.all()
+            for listener in config.listeners.all_listeners()
             if not listener.uses_sasl and listener.client_auth != "required"
         ),
         ("http.bind", config.http.bind),
-        ("registry.bind", config.registry_bind() if config.registry.on and not config.registry_needs_login() else []),
+        (
+            "registry.bind",
+            config.registry_bind_addresses()
+            if config.registry.is_enabled and not config.registry_needs_login()
+            else [],
+        ),
         ("cluster.bind", [config.cluster.bind]),
     )
     for setting, addresses in settings:
@@ -175,7 +180,7 @@ def require_secret_if_exposed(config: Config) -> None:
             )
 
 
-def check_cluster(config: Config) -> None:
+def check_cluster_settings(config: Config) -> None:
     """Check the settings that a node of a cluster needs; raises ``ConfigError``."""
     cluster = config.cluster
     if not cluster.voters:
@@ -186,11 +191,11 @@ def check_cluster(config: Config) -> None:
             )
         return
     check_cluster_auth(config)
-    voters = list(config.voters().values())
+    voters = list(config.voter_addresses().values())
     if len({(canonical_host(host), port) for host, port in voters}) < len(voters):
         raise ConfigError("cluster.voters has one address twice, in two spellings")
     for host, _ in (*voters, config.cluster_address()):
-        if not (is_host(host) or is_wildcard_host(host)):
+        if not (is_valid_host(host) or is_wildcard_host(host)):
             raise ConfigError(f"{host!r} in cluster.voters or cluster.advertise is no host's name or address")
     host, port = config.cluster_address()
     if is_wildcard_host(host):
@@ -214,6 +219,6 @@ def check_cluster(config: Config) -> None:
     for listener in config.listeners.more:
         if any(map(is_wildcard_host, listener.bind)) and not listener.advertise:
             raise ConfigError(
-                f"the listener {listener.label} binds every address of this host; set its advertise to the address "
+                f"the listener {listener.effective_name} binds every address of this host; set its advertise to the address "
                 "that clients connect to"
             )

@@ -13,10 +13,10 @@ from logeion.wire.errors import UnsupportedVersionError
 
 from ..component import Component, handles
 from ..controller import history
-from ..controller.features import check_registration
+from ..controller.features import check_node_supports_features
 from ..controller.history import History
 from ..controller.history_file import HistoryFile
-from ..lanes.cluster_port import NOT_ACCEPTED, connect_host
+from ..lanes.cluster_port import NOT_ACCEPTED, connect_and_authenticate
 from ..lanes.lane import Lane, LaneError, open_lane_on_socket
 from ..messages import AnyMessage, Committed, Hello, Subscribe
 from ..metadata.features import OFFERED
@@ -33,7 +33,7 @@ VISIT_S = 5.0
 _Address = tuple[str, int]
 
 
-def check_peers(config: Config, directory: Path, *, node_runs: bool) -> list[str]:
+def check_voters_accept_node(config: Config, directory: Path, *, node_runs: bool) -> list[str]:
     """A warning for each voter that does not let this node in. Raises ``StartError`` if all that answer refuse it, or
     if another node runs with its id. ``node_runs``: a node runs on this data directory.
 
@@ -44,7 +44,7 @@ def check_peers(config: Config, directory: Path, *, node_runs: bool) -> list[str
 
 async def _check_with_voters(config: Config, directory: Path, node_runs: bool) -> list[str]:
     system = System(asyncio.get_running_loop(), config)
-    others = {node: address for node, address in config.voters().items() if node != config.node.id}
+    others = {node: address for node, address in config.voter_addresses().items() if node != config.node.id}
     errors = await asyncio.gather(*(_probe_controller(system, *address) for address in others.values()))
     failures = {node: error for node, error in zip(others, errors, strict=True) if error is not None}
     warnings = []
@@ -58,7 +58,7 @@ async def _check_with_voters(config: Config, directory: Path, node_runs: bool) -
 
     asked = [node for node in others if node not in failures]
     answers = await asyncio.gather(*(_fetch_voter_metadata(system, others[node]) for node in asked))
-    stored = identity.read(directory, config.node.id)
+    stored = identity.read_identity(directory, config.node.id)
     seen = HistoryFile(system, directory, config.cluster.generation).load().history
     agreed: list[MetadataImage] = []
     refusals: list[StartError] = []
@@ -91,7 +91,7 @@ def _find_join_error(
             "see docs/internals/reliability.md, 'After a loss'",
         )
     try:
-        check_registration(image, image.node or 0, OFFERED)
+        check_node_supports_features(image, image.node or 0, OFFERED)
     except UnsupportedVersionError as error:
         return StartError(f"voter {voter} would not register this node: {error}", "install the cluster's release")
     return None
@@ -111,7 +111,7 @@ def _duplicate_node_addresses(
         }
         return elsewhere - {config.cluster_address()}
     places = {(broker.cluster_host, broker.cluster_port) for broker in known}
-    return places | {address for voter, address in config.voters().items() if voter == node}
+    return places | {address for voter, address in config.voter_addresses().items() if voter == node}
 
 
 async def _reject_duplicate_node(system: System, address: _Address) -> None:
@@ -163,7 +163,7 @@ async def _connect_to_controller(system: System, address: _Address) -> AsyncIter
     """A lane to a Controller. It is a command's lane, so it counts as no sign of this node's life or end."""
     hello = Hello(actor="check", kind="command", node=0, pid=os.getpid())
     async with asyncio.timeout(VISIT_S):
-        sock = await connect_host(
+        sock = await connect_and_authenticate(
             system.loop, *address, "controller", secret=system.cluster_secret(), tls=system.cluster_tls()
         )
         with contextlib.closing(await open_lane_on_socket(system.loop, sock, hello=hello)) as lane:

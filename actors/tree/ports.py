@@ -78,7 +78,7 @@ class Ports:
         settled: list[list[Listener]] = [[] for _ in range(nodes)]
         for listener in listeners:
             row = self.reserve_consecutive_ports(
-                listener.bind, listener.port, nodes, but, f"port for the listener {listener.label}"
+                listener.bind, listener.port, nodes, but, f"port for the listener {listener.effective_name}"
             )
             but = but | set(row)
             for of_node, port in zip(settled, row, strict=True):
@@ -89,7 +89,9 @@ class Ports:
         """For each node, the registry's settings with its port. Raises ``ConfigError``."""
         if config.registry.port is None:
             return [config.registry] * nodes
-        row = self.reserve_consecutive_ports(config.registry_bind(), config.registry.port, nodes, but, setting)
+        row = self.reserve_consecutive_ports(
+            config.registry_bind_addresses(), config.registry.port, nodes, but, setting
+        )
         return [msgspec.structs.replace(config.registry, port=port) for port in row]
 
     def reserve_any_port(self, address: str, setting: str) -> int:

@@ -41,7 +41,7 @@ class Root:
         from ..runtime.process import seal
 
         seal.install_authentication(os.urandom(32), THESPIAN_ADDRESS)
-        known = set(host.children(os.getpid()))
+        known = set(host.child_pids(os.getpid()))
         try:
             self._system = ActorSystem(
                 "multiprocTCPBase",
@@ -59,7 +59,7 @@ class Root:
         close_system_transport(self._system)
         self._system = None
         reap_children()
-        admins = [pid for pid in host.children(os.getpid()) if pid not in known]
+        admins = [pid for pid in host.child_pids(os.getpid()) if pid not in known]
         if len(admins) != 1:
             return f"expected one Thespian admin, found {len(admins)}"
         self.admin = admins[0]

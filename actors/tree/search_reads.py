@@ -23,17 +23,17 @@ class SearchReads:
         self._cold = ColdReads(system)
         self._loading: set[Segment] = set()
 
-    def may_read(self, segment: Segment, suffix: str, position: int, size: int) -> bool:
+    def check_cached_or_prefetch(self, segment: Segment, suffix: str, position: int, size: int) -> bool:
         """Whether these bytes are in the page cache. If not, a thread loads them. Raises ``StorageError``."""
         if not size:
             return True
         with segment.open_for_reading(suffix) as fd:
-            if self._files.is_cached(fd, position, size):
+            if self._files.is_in_page_cache(fd, position, size):
                 return True
         if segment not in self._loading and len(self._loading) < LOADS_MAX:
             # The descriptor is the worker's, because an actor that ends closes all of its own.
             try:
-                fd = self._files.open(segment.store.path(segment.name + suffix), os.O_RDONLY)
+                fd = self._files.open(segment.store.file_path(segment.name + suffix), os.O_RDONLY)
             except OSError:
                 return False  # the next sample tries again
             self._loading.add(segment)

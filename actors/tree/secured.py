@@ -11,7 +11,7 @@ from typing import get_args
 from logeion.wire.errors import ConfigError
 
 from ..lanes.cluster_port import load_secret
-from ..lanes.tls import certificate_lacks_hostname, cluster_context, http_context, registry_context
+from ..lanes.tls import admin_http_ssl_context, certificate_lacks_hostname, cluster_ssl_context, registry_ssl_context
 from ..settings.addresses import is_wildcard_host, parse_address
 from ..settings.config import Config
 from ..settings.container import list_security_warnings
@@ -20,27 +20,27 @@ from ..settings.listeners import Listener, SecurityProtocol
 
 def check_listeners(config: Config) -> None:
     """Check the Kafka listeners and the HTTP ports, and read the files that they name."""
-    listeners = config.listeners.all()
-    labels = [listener.label for listener in listeners]
+    listeners = config.listeners.all_listeners()
+    labels = [listener.effective_name for listener in listeners]
     for listener in listeners:
-        if labels.count(listener.label) > 1:
-            raise ConfigError(f"two listeners are called {listener.label}: give each of listeners.more a name")
+        if labels.count(listener.effective_name) > 1:
+            raise ConfigError(f"two listeners are called {listener.effective_name}: give each of listeners.more a name")
         try:
             _check_listener(listener)
         except ConfigError as error:
-            raise ConfigError(f"the listener {listener.label}: {error}") from error
-    if config.listeners.secured:
+            raise ConfigError(f"the listener {listener.effective_name}: {error}") from error
+    if config.listeners.any_uses_tls_or_sasl:
         from ..gateway.port.identities import Identities
 
         Identities(config)
     if config.http.cert_file:
-        http_context(config)
+        admin_http_ssl_context(config)
     elif config.http.key_file:
         raise ConfigError("http.key_file needs http.cert_file")
     if config.registry.key_file and not config.registry.cert_file:
         raise ConfigError("registry.key_file needs registry.cert_file")
-    if config.registry.on and config.registry_cert_file():
-        registry_context(config)
+    if config.registry.is_enabled and config.registry_cert_file():
+        registry_ssl_context(config)
 
 
 def _check_listener(listener: Listener) -> None:
@@ -49,8 +49,10 @@ def _check_listener(listener: Listener) -> None:
         raise ConfigError("bind is empty")
     if listener.advertise:
         parse_address(listener.advertise, 0)
-    if listener.label in get_args(SecurityProtocol) and listener.label != listener.protocol:
-        raise ConfigError(f'its protocol is {listener.protocol}: set protocol = "{listener.label}", or another name')
+    if listener.effective_name in get_args(SecurityProtocol) and listener.effective_name != listener.protocol:
+        raise ConfigError(
+            f'its protocol is {listener.protocol}: set protocol = "{listener.effective_name}", or another name'
+        )
     if not listener.uses_tls and (listener.cert_file or listener.client_auth != "none"):
         raise ConfigError(f"cert_file and client_auth need the protocol SSL or SASL_SSL, not {listener.protocol}")
     if not listener.uses_sasl and listener.mechanisms:
@@ -71,13 +73,13 @@ def check_cluster_auth(config: Config) -> None:
             "TLS between hosts needs cluster.cert_file, cluster.key_file and cluster.ca_file; "
             "`logeion generate certs` makes them"
         )
-    cluster_context(config, dials=False)
+    cluster_ssl_context(config, dials=False)
 
 
 def security_warnings(config: Config) -> Iterator[str]:
     """Warnings about checked settings that work, but are probably a mistake."""
     yield from list_security_warnings(config)
-    listeners = config.listeners.all()
+    listeners = config.listeners.all_listeners()
     if config.sasl.jwks_url or config.sasl.jwks_file:
         if not config.sasl.issuer:
             yield "sasl.issuer is not set: tokens of every issuer that shares these signing keys can log in"
@@ -87,7 +89,7 @@ def security_warnings(config: Config) -> Iterator[str]:
         host = parse_address(listener.advertise, 0)[0] if listener.advertise else listener.bind[0]
         if listener.uses_tls and not is_wildcard_host(host) and certificate_lacks_hostname(config, listener, host):
             yield (
-                f"the listener {listener.label} advertises {host}, which its certificate does not name: clients that "
+                f"the listener {listener.effective_name} advertises {host}, which its certificate does not name: clients that "
                 "check host names will refuse it"
             )
     keys = [

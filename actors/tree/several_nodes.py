@@ -34,16 +34,16 @@ from ..runtime.object_store import check_store_settings
 from ..runtime.output import quiet_start, stdio
 from ..runtime.output.log_format import set_up_logging
 from ..runtime.process.processes import kill_descendants, reap_children
-from ..runtime.process.thespian_traps import keep_open
+from ..runtime.process.thespian_traps import keep_open_in_children
 from ..settings.addresses import format_address, parse_address
 from ..settings.config import OF_EACH_NODE, Config
-from .claim import NODES, Claim, StartError, check_hard_links, erase_data, lock_data_directory
+from .claim import NODES, Claim, StartError, erase_data, lock_data_directory, require_hard_link_support
 from .command import (
     STOP_MAX_S,
     STOP_S,
     Command,
     is_ignored_sighup,
-    log_build,
+    log_build_info,
     preload_actor_modules,
     remove_ready_files,
     report_start_error,
@@ -52,7 +52,7 @@ from .command import (
 from .inspection import check_directory_identity
 from .options import (
     Options,
-    check_cluster,
+    check_cluster_settings,
     check_directory_layout,
     check_tied_fd,
     count_nodes_in_directory,
@@ -79,16 +79,16 @@ class Known(msgspec.Struct, kw_only=True):
     cluster_ports: list[int]
 
 
-def run(options: Options, count: int, announce: Announce, *, restart: bool = True) -> int:
+def run_nodes(options: Options, count: int, announce: Announce, *, restart: bool = True) -> int:
     """Run ``count`` nodes until the command is told to stop; returns its exit code."""
-    stdio.install_outlets()
+    stdio.install_nonblocking_stdio()
     try:
         check_tied_fd(options.tied_to_fd)
         loaded = load_settings(options, nodes=count)
         base, directory = resolve_paths(loaded.config)
         check_directory_layout(options, directory, count, count_nodes_in_directory(directory))
         held = lock_data_directory(directory, options.fresh, NODES)
-        check_hard_links(directory)
+        require_hard_link_support(directory)
     except (ConfigError, StartError) as error:
         return report_start_error(error, config_file=options.config_file)
     try:
@@ -165,14 +165,14 @@ def plan_node_configs(
             topics=topics,
         )
         try:
-            check_cluster(config)
+            check_cluster_settings(config)
         except ConfigError as error:
             if str(secret) not in str(error):
                 raise
             raise StartError(
                 str(error), f"remove {secret}: the next start creates a new secret for all nodes"
             ) from error
-        configs.append(config.with_gateways(count).with_memory(count))
+        configs.append(config.with_gateway_count(count).with_memory_budget(count))
     return configs
 
 
@@ -275,7 +275,7 @@ class _Parent:
         self._stop_signals = 0
         self._wake_in, self._wake_out = host.open_wakeup_pipe()
         # All nodes inherit this lock. A later command that gets it knows that no process of this one still runs.
-        keep_open(held.tree)
+        keep_open_in_children(held.tree)
         self._held = held
 
     def run(self) -> int:
@@ -291,12 +291,12 @@ class _Parent:
         preload_actor_modules(self._children[0].config)
         # A person reads the overview. A program, which waits for the ready file, gets the whole log.
         if self._ready_file is None and self._children[0].config.log.level == "info":
-            log_build()
+            log_build_info()
             quiet_start.hide_routine_logs()
         for child in self._children:
             self._fork_node(child)
         cause = self._watch_nodes()
-        self._stop_all()
+        self._stop_all_nodes()
         return report_start_error(cause) if cause else 0
 
     def _on_signal(self, *_: object) -> None:
@@ -427,7 +427,7 @@ class _Parent:
 
     # Stopping
 
-    def _stop_all(self) -> None:
+    def _stop_all_nodes(self) -> None:
         """Stop all nodes at once. No leaders are moved, as no node would be left to lead.
 
         Each node command stops its own tree. One that is suspended (SIGSTOP) cannot, so it is killed with its tree.
@@ -439,7 +439,7 @@ class _Parent:
                 child.tie = -1
         while self._stop_signals < 2 and (waited := time.monotonic() - began) < STOP_MAX_S + 1.0:
             alive = [child for child in self._children if child.pid]
-            if not alive or (waited > STOP_S and all(host.is_stopped(child.pid) for child in alive)):
+            if not alive or (waited > STOP_S and all(host.is_process_suspended(child.pid) for child in alive)):
                 break
             select.select([self._wake_in], [], [], 0.1)
             _drain_pipe(self._wake_in)

@@ -33,7 +33,7 @@ from ..restarts import Restarts, Rule
 from ..runtime.actor_process import ActorProcess
 from ..runtime.output.log_format import set_up_logging
 from ..runtime.process.supervisor_lane import Life, NodeEnd
-from ..runtime.process.thespian_traps import create_child, restore_fault_signals
+from ..runtime.process.thespian_traps import create_child_actor, restore_fault_signals
 from ..runtime.process.thespian_types import Actor
 from ..runtime.shell import FAILURE
 from ..runtime.specs import ActorSpec
@@ -61,7 +61,7 @@ class Child(msgspec.Struct):
     process: Any
     pid: int
 
-    def signal(self, number: int) -> None:
+    def send_signal(self, number: int) -> None:
         """Send a signal, if the process lives. It cannot hit another process: the pid is not reused before ``is_alive``
         has reaped the child."""
         if self.process.is_alive():
@@ -111,7 +111,7 @@ class Supervisor(Actor):
         self._node_end = NodeEnd(self._spec.run_dir, hello)
         self._life = Life(self._spec.run_dir)
         self._flushing = False
-        signal.signal(signal.SIGTERM, lambda *_: host.set_flag(self._wake))
+        signal.signal(signal.SIGTERM, lambda *_: host.set_event_flag(self._wake))
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
         self._node = f"node/{self._spec.node}"
@@ -144,7 +144,7 @@ class Supervisor(Actor):
                 if host.test_and_clear_flag(self._exits):
                     self._reap_children()
                 if host.test_and_clear_flag(self._wake):
-                    self._stop()
+                    self._begin_shutdown()
                 self._read_sockets()
             elif isinstance(message, WakeupMessage):
                 self._flushing &= message.payload != FLUSH
@@ -174,7 +174,7 @@ class Supervisor(Actor):
     def _on_sigchld(self, number: int, frame: Any) -> None:
         """Note each SIGCHLD in a flag, which stays up until it is taken. Thespian forgets a SIGCHLD that comes while
         it handles another (seen: three partitions were deleted together, and one exit was reported)."""
-        host.set_flag(self._exits)
+        host.set_event_flag(self._exits)
         if callable(self._thespian_sigchld):
             self._thespian_sigchld(number, frame)
 
@@ -186,7 +186,7 @@ class Supervisor(Actor):
         self._create(spec)
 
     def _create(self, spec: ActorSpec) -> Child:
-        process, _ = create_child(self, self._actor_class_for(spec.kind), {"spec": spec.encode()})
+        process, _ = create_child_actor(self, self._actor_class_for(spec.kind), {"spec": spec.encode()})
         child = Child(spec.actor, spec.kind, spec.incarnation, process, process.pid)
         self._children[spec.actor] = child
         return child
@@ -198,7 +198,7 @@ class Supervisor(Actor):
             case m.StopActor():
                 child = self._children.get(message.actor)
                 if child is not None and child.incarnation == message.incarnation:
-                    child.signal(signal.SIGKILL if message.force else signal.SIGTERM)
+                    child.send_signal(signal.SIGKILL if message.force else signal.SIGTERM)
             case m.KeepActors():
                 for kind in kinds_with_placement(WHILE_NEEDED):
                     self._add_or_remove_fixed_actor(f"{kind}/{self._spec.node}", needed=kind in message.kinds)
@@ -223,7 +223,7 @@ class Supervisor(Actor):
             if child is None:
                 self._node_end.send(self._list_actors())
             else:
-                child.signal(signal.SIGTERM)
+                child.send_signal(signal.SIGTERM)
 
     def _start_temporary_actor(self, message: m.StartActor) -> None:
         spec = ActorSpec.decode(message.spec)
@@ -340,7 +340,7 @@ class Supervisor(Actor):
 
     # Stopping
 
-    def _stop(self) -> None:
+    def _begin_shutdown(self) -> None:
         if self._stopping < 0:
             self._begin_shutdown_step(0)
             self._advance_shutdown()
@@ -351,7 +351,7 @@ class Supervisor(Actor):
         leaving = [child for child in self._children.values() if child.kind in self.stop_order[step]]
         self._farewells = {child.actor: Farewell(self.stop_quiet_s, now) for child in leaving}
         for child in leaving:
-            child.signal(signal.SIGTERM)
+            child.send_signal(signal.SIGTERM)
         self.wakeupAfter(timedelta(seconds=STOP_LOOK_S), step)
 
     def _advance_shutdown(self) -> None:
@@ -371,7 +371,7 @@ class Supervisor(Actor):
             cause = farewell.check_for_hang(now, read_process_state(child.pid))
             if cause:
                 log.warning("actor does not end and is killed actor=%s cause=%s", actor, cause)
-                child.signal(signal.SIGKILL)
+                child.send_signal(signal.SIGKILL)
             elif farewell.waited and not waited:
                 log.warning("the stop waits for actor=%s, which waits for the disk or a CPU", actor)
         # With a thousand processes this check itself takes long. It gets a tenth of the Supervisor's time at most.

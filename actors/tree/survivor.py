@@ -39,14 +39,14 @@ class Survivor:
         self.config: Config = config
         self._directory = directory
         self._node = config.node.id
-        found = identity.read(directory, self._node)
+        found = identity.read_identity(directory, self._node)
         if found is None:
             raise StartError(f"{directory} holds no data of a node", "a node with an empty disk needs no recovery")
         owner = (directory / identity.NAME).stat().st_uid
         if owner != os.geteuid():
             raise StartError(f"{directory} belongs to another user", f"run the command with sudo -u '#{owner}'")
         self._cluster_id = found.cluster_id
-        self.generation: int = generation.read(directory)
+        self.generation: int = generation.read_generation(directory)
         self.old_metadata: Path = directory / f"metadata.before.{config.cluster.generation}"
         self._claim = lock_data_directory(directory, fresh=False)
 
@@ -60,7 +60,7 @@ class Survivor:
         if (self._directory / DIRECTORY).exists():
             with self._open_voter_storage() as (_, stored):
                 log = RaftLog(stored.snapshot, stored.entries)
-                metadata = (log.last_term, log.end) if log.end else None
+                metadata = (log.last_term, log.end_offset) if log.end_offset else None
         journals = Journals()
         copies = [_describe_replica(partition, journals) for partition in self._list_partitions()]
         return SurvivorReport(self._node, self._cluster_id, self.generation, metadata, copies)
@@ -86,7 +86,7 @@ class Survivor:
             end, term = storage.log.end_offset + ID_LEAP, stored.term + EPOCH_LEAP
             snapshot = Snapshot(end, term, (self._node,), pack_snapshot(image.snapshot_records(), _now_ms()))
             storage.apply_writes([SaveVote(term, None), SaveSnapshot(snapshot, end, reset=True)])
-        generation.write(self._directory, self.config.cluster.generation)
+        generation.write_generation(self._directory, self.config.cluster.generation)
 
     def mark_logs_to_set_aside(self) -> None:
         """Have the node set aside, not delete, the logs whose partitions have moved to other nodes."""
@@ -98,7 +98,7 @@ class Survivor:
         """Set the metadata log aside, and enter the new generation. The partitions stay."""
         with contextlib.suppress(FileNotFoundError):
             (self._directory / DIRECTORY).rename(self.old_metadata)
-        generation.write(self._directory, self.config.cluster.generation)
+        generation.write_generation(self._directory, self.config.cluster.generation)
 
     def _list_partitions(self) -> list[Found]:
         """A log of an unknown topic can be neither compared nor left out, because it may be the only copy."""
@@ -132,14 +132,14 @@ def _now_ms() -> int:
 
 def _describe_replica(found: Found, journals: Journals) -> Copy:
     log = LogAtRest(found.path, journals=journals)
-    extent = log.read_extent()
+    extent = log.read_offset_range_and_epochs()
     return Copy(
         found.topic,
         found.topic_id,
         found.partition,
         extent.start,
         extent.end,
-        extent.epochs.latest if extent.end > extent.start else -1,
+        extent.epochs.latest_epoch if extent.end > extent.start else -1,
         failed=names.FAILED in log.entries,
         damaged=extent.damaged,
         readable_end=extent.readable_end,

@@ -23,10 +23,10 @@ from ..messages.exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
-from ..runtime.faults.debug_requests import crash
+from ..runtime.faults.debug_requests import raise_injected_crash
 from ..runtime.loop.pacer import Line
 from ..runtime.resident import KILLED, Resident
-from ..runtime.shell import Shell, TellSupervisor, shell_class
+from ..runtime.shell import Shell, TellSupervisor, load_shell_class
 from ..runtime.specs import ActorSpec, FollowerSpec, GroupSpec, LeaderSpec
 from ..runtime.system import System
 from ..storage.open_logs import OpenLogs
@@ -67,7 +67,7 @@ class WorkerShell(Shell):
         self._pool: ThreadPoolExecutor | None = None
         # A log has up to eight files open.
         self._open_logs = OpenLogs(min(OPEN_LOGS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 16))
-        self._openings = Openings(self.loop, self._is_busy)
+        self._openings = Openings(self.loop, self._has_ready_callbacks)
         self._leaving = False
         # The actors that Node wants stopped, and whether by force.
         self._to_stop: OrderedDict[Resident, bool] = OrderedDict()
@@ -83,7 +83,7 @@ class WorkerShell(Shell):
         running = [self._actor_entry(resident) for resident in self.residents.values()]
         self.send_to_node(m.ActorsListed(actors=running, highest=self._highest))
         # A new Node does not know of pauses, and would never end them.
-        self._resume_all()
+        self._resume_paused_actors()
 
     def _actor_entry(self, resident: Resident) -> m.ActorEntry:
         spec = resident.spec
@@ -98,7 +98,9 @@ class WorkerShell(Shell):
     @handles(m.DescribeLogs)
     def _describe_logs(self, lane: Lane, request: int, message: m.DescribeLogs) -> m.Message:
         if message.background:
-            return log_figures.describe_logs(self.residents.values(), message, self._search_reads.may_read)
+            return log_figures.describe_logs(
+                self.residents.values(), message, self._search_reads.check_cached_or_prefetch
+            )
         return log_figures.describe_logs(self.residents.values(), message)
 
     @handles(m.DescribeSyncs)
@@ -130,7 +132,7 @@ class WorkerShell(Shell):
                 self.loop.call_soon(self._continue_stopping_actors)
             resident, force = self._to_stop.popitem(last=False)
             if force:
-                resident.crash()
+                resident.kill()
             else:
                 resident.stop()
 
@@ -149,7 +151,7 @@ class WorkerShell(Shell):
             return super().inject_actor_fault(message)
         match message.how:
             case "kill":
-                resident.crash()
+                resident.kill()
             case "pause":
                 resident.loop.pause()
                 self.system.pacer.grant_next_claims()
@@ -161,10 +163,10 @@ class WorkerShell(Shell):
             case "restart":
                 resident.stop()
             case "crash":
-                resident.loop.enter(crash)
+                resident.loop.enter(raise_injected_crash)
         return True
 
-    def _resume_all(self) -> None:
+    def _resume_paused_actors(self) -> None:
         while self._paused:
             self._paused.pop().loop.resume()
 
@@ -204,7 +206,7 @@ class WorkerShell(Shell):
 
     @cached_property
     def _syncs(self) -> SharedSyncs:
-        return SharedSyncs(self.system, others_busy=self._is_busy)
+        return SharedSyncs(self.system, others_busy=self._has_ready_callbacks)
 
     @property
     def shared_log_services(self) -> Shared:
@@ -226,9 +228,9 @@ class WorkerShell(Shell):
             case FollowerSpec():
                 return ReplicaShell(spec, system, shared, self._finder)
             case _:
-                return shell_class(spec.kind)(spec, system)
+                return load_shell_class(spec.kind)(spec, system)
 
-    def _is_busy(self) -> bool:
+    def _has_ready_callbacks(self) -> bool:
         """Whether an actor has something to do in this turn of the loop."""
         return bool(getattr(self.loop, "_ready", None) or getattr(self.loop, "last_calls", None))
 
@@ -272,7 +274,7 @@ class WorkerShell(Shell):
 
     async def stop(self) -> None:
         """End all residents cleanly. A recovery that is under way ends with the process."""
-        self._resume_all()
+        self._resume_paused_actors()
         self._leaving = True
         self._open_logs.closing_many = len(self.residents) > MANY
         self._quiet.clear()

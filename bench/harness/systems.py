@@ -30,7 +30,7 @@ def logeion(
     folder.mkdir(parents=True, exist_ok=True)
     command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", "PYTHONSAFEPATH=1"]
     command += ["LOGEION_BUILD=plain"] if plain else []
-    command += Launcher(folder).up_command("--port", str(port), "--admin-port", str(admin_port))
+    command += Launcher(folder).build_up_command("--port", str(port), "--admin-port", str(admin_port))
     with running("Logeion", version("logeion"), command, port, folder / "logeion.log", ready) as peer:
         yield peer
 

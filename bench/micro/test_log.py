@@ -40,7 +40,7 @@ def directory() -> Iterator[Path]:
 
 def _open(directory: Path, flush: str = "os", segment_bytes: int = 1 << 30) -> Log:
     log = Log.open(directory, LogConfig(flush=flush, segment_bytes=segment_bytes), now_ms=NOW)
-    log.become_leader(log.epoch + 1)
+    log.become_leader(log.leader_epoch + 1)
     return log
 
 
@@ -49,7 +49,7 @@ def _fill(directory: Path, segments: int, batch_bytes: int = 1_000_000) -> Log:
     log = _open(directory, segment_bytes=SEGMENT_BYTES)
     view, header = _batch(batch_bytes)
     while not log.size or len(log.segments) < segments:
-        log.append_many([(view, header)] * 4, epoch=log.epoch, now_ms=NOW)
+        log.append_many([(view, header)] * 4, epoch=log.leader_epoch, now_ms=NOW)
         if log.unsynced_segments:
             log.sync()
     log.advance_high_watermark(log.end_offset)
@@ -64,7 +64,7 @@ def test_append(benchmark, directory: Path, size: int, flush: str) -> None:  # t
     view, header = _batch(size)
 
     def run() -> None:
-        log.append_many([(view, header)], epoch=log.epoch, now_ms=NOW)
+        log.append_many([(view, header)], epoch=log.leader_epoch, now_ms=NOW)
         if flush == "ack":
             log.sync()
         log.advance_high_watermark(log.end_offset)
@@ -81,7 +81,10 @@ def test_append_of_small_batches(benchmark, directory: Path, mailbox: int) -> No
     log = _open(directory)
     batches = [_batch(1_000)] * mailbox
     benchmark.pedantic(
-        lambda: log.append_many(batches, epoch=log.epoch, now_ms=NOW), rounds=500, iterations=10, warmup_rounds=20
+        lambda: log.append_many(batches, epoch=log.leader_epoch, now_ms=NOW),
+        rounds=500,
+        iterations=10,
+        warmup_rounds=20,
     )
     log.close(clean=False)
 
@@ -92,7 +95,7 @@ def test_append_beside_many_segments(benchmark, directory: Path, segments: int) 
     log = _fill(directory, segments)
     view, header = _batch(10_000)
     benchmark.pedantic(
-        lambda: log.append_many([(view, header)], epoch=log.epoch, now_ms=NOW),
+        lambda: log.append_many([(view, header)], epoch=log.leader_epoch, now_ms=NOW),
         rounds=300,
         iterations=5,
         warmup_rounds=20,
@@ -113,7 +116,7 @@ def test_view_slice(benchmark, directory: Path, segments: int, where: str) -> No
     def run() -> None:
         state[0] = (state[0] + step) % log.end_offset
         offset = state[0] if step else max(log.end_offset - 200, 0)
-        found = view.slice(offset, 1 << 20, end_segment=segment, end_position=position)
+        found = view.locate_batches(offset, 1 << 20, end_segment=segment, end_position=position)
         assert found is not None
         found.release()
 

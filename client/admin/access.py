@@ -13,7 +13,7 @@ from logeion.wire import apis, scram
 from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
 
 from ..acls import Acl, AclFilter, acl_from_response, build_describe_request, guess_principal, to_wire_fields
-from ..permissions import needs_permission
+from ..permissions import name_permission_on_denial
 from .base import AdminBase
 from .controller import REQUEST
 
@@ -63,7 +63,7 @@ class Access(AdminBase):
 
     async def users(self) -> list[User]:
         """The users that have SCRAM credentials, sorted by name."""
-        with needs_permission("DESCRIBE"):
+        with name_permission_on_denial("DESCRIBE"):
             answer = result_or_raise(
                 await self._controller.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest())
             )
@@ -93,7 +93,9 @@ class Access(AdminBase):
             salt = secrets.token_bytes(SALT_BYTES)
             salted = scram.salted_password(mechanism, password, salt, iterations)
             new = apis.ScramCredentialUpsertion(name, scram.NUMBERS[mechanism], iterations, salt, salted)
-            await self._request_results(ALTER_USERS, apis.AlterUserScramCredentialsRequest(upsertions=[new]), "results")
+            await self._request_and_check_results(
+                ALTER_USERS, apis.AlterUserScramCredentialsRequest(upsertions=[new]), "results"
+            )
         for mechanism in set(MECHANISMS) - wanted:
             await self._delete_credential(name, mechanism)
 
@@ -109,7 +111,7 @@ class Access(AdminBase):
         old = apis.ScramCredentialDeletion(name, scram.NUMBERS[mechanism])
         request = apis.AlterUserScramCredentialsRequest(deletions=[old], include_warnings=True)
         try:
-            return await self._request_results(ALTER_USERS, request, "results")
+            return await self._request_and_check_results(ALTER_USERS, request, "results")
         except ResourceNotFoundError:
             return []
 
@@ -121,7 +123,7 @@ class Access(AdminBase):
         # A name with a colon may be a user's name, or a whole principal.
         for principal in {named, named and guess_principal(named)}:
             request.principal_filter = principal
-            with needs_permission("DESCRIBE"):
+            with name_permission_on_denial("DESCRIBE"):
                 answer = result_or_raise(await self._controller.call(DESCRIBE_ACLS, request))
             found += [acl_from_response(resource, entry) for resource in answer.resources for entry in resource.acls]
         return sorted(found)
@@ -139,13 +141,13 @@ class Access(AdminBase):
         deleted = []
         for some in _split_into_batches(acls):
             request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*to_wire_fields(acl)) for acl in some])
-            results = await self._request_results(DELETE_ACLS, request, "filter_results")
+            results = await self._request_and_check_results(DELETE_ACLS, request, "filter_results")
             deleted += [acl for acl, result in zip(some, results, strict=True) if result.matching_acls]
         return deleted
 
     async def quotas(self) -> list[Quota]:
         """All quotas, sorted by user, client id and address."""
-        with needs_permission("DESCRIBE_CONFIGS"):
+        with name_permission_on_denial("DESCRIBE_CONFIGS"):
             answer = result_or_raise(await self._controller.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest()))
         found = []
         for entry in answer.entries or ():
@@ -176,14 +178,14 @@ class Access(AdminBase):
         ]
         changes = [apis.QuotaOperation(key, value or 0.0, remove=value is None) for key, value in values.items()]
         request = apis.AlterClientQuotasRequest([apis.QuotaAlteration(entity, changes)])
-        await self._request_results(ALTER_QUOTAS, request, "entries")
+        await self._request_and_check_results(ALTER_QUOTAS, request, "entries")
 
-    async def _request_results(self, api_key: int, request: apis.Struct, field: str) -> list[Any]:
+    async def _request_and_check_results(self, api_key: int, request: apis.Struct, field: str) -> list[Any]:
         """The results in this field of the response; raises the first error. All these changes may be repeated."""
 
         async def request_once() -> list[Any]:
             answer = await self._controller.call_once(api_key, request)
-            with needs_permission("ALTER_CONFIGS" if api_key == ALTER_QUOTAS else "ALTER"):
+            with name_permission_on_denial("ALTER_CONFIGS" if api_key == ALTER_QUOTAS else "ALTER"):
                 return [result_or_raise(result) for result in getattr(answer, field)]
 
         return await self._cluster.retrying(request_once, what=REQUEST)
@@ -196,7 +198,9 @@ async def create_acls(admin: Access, acls: Iterable[Acl]) -> list[str]:
         request = apis.CreateAclsRequest(
             [apis.AclCreation(*to_wire_fields(acl)) for acl in some], include_warnings=True
         )
-        warnings.update(result.warning for result in await admin._request_results(CREATE_ACLS, request, "results"))
+        warnings.update(
+            result.warning for result in await admin._request_and_check_results(CREATE_ACLS, request, "results")
+        )
     return sorted(warnings - {""})
 
 

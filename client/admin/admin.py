@@ -14,13 +14,13 @@ import msgspec
 from logeion.wire import apis, errors
 from logeion.wire.fields import Struct
 
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..net.addresses import Address
 from ..net.cluster import Cluster, build_standalone_cluster
 from ..net.metadata import TopicInfo
-from ..permissions import add_missing_permission, needs_permission
+from ..permissions import add_missing_permission, name_permission_on_denial
 from ..settings import ClientSettings, validate_settings
-from ..topics import TopicName, name_of
+from ..topics import TopicName, topic_name_of
 from .access import Access
 from .controller import REQUEST
 from .letters import DeadLetter, newest_dead_letters
@@ -83,7 +83,7 @@ class _Answer(Protocol):
     error_message: str | None
 
 
-@checks_arguments
+@with_argument_checks
 class Admin(Queues, Access, Transactions, Mirrors):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
@@ -140,7 +140,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
         Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is.
         """
-        name = name_of(name)
+        name = topic_name_of(name)
         topic = apis.CreatableTopic(
             name=name,
             num_partitions=partitions,
@@ -154,7 +154,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
             topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
         )
         try:
-            with needs_permission("CREATE", topic=name):
+            with name_permission_on_denial("CREATE", topic=name):
                 await self._send_change_request(
                     CREATE_TOPICS,
                     request,
@@ -171,11 +171,11 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
     async def delete_topic(self, name: TopicName) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
-        name = name_of(name)
+        name = topic_name_of(name)
         request = apis.DeleteTopicsRequest(
             topics=[apis.DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
         )
-        with needs_permission("DELETE", topic=name):
+        with name_permission_on_denial("DELETE", topic=name):
             await self._send_change_request(
                 DELETE_TOPICS,
                 request,
@@ -189,10 +189,10 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
         New records of a key may then go to another partition than its old ones.
         """
-        name = name_of(name)
+        name = topic_name_of(name)
         topic = apis.CreatePartitionsTopic(name=name, count=partitions, assignments=None)
         request = apis.CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
-        with needs_permission("ALTER", topic=name):
+        with name_permission_on_denial("ALTER", topic=name):
             await self._send_change_request(
                 CREATE_PARTITIONS,
                 request,
@@ -210,11 +210,11 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
         Raises UnknownTopicOrPartitionError at once, without retries: the name may be misspelled.
         """
-        return await self._cluster.topic(name_of(name), fresh=True)
+        return await self._cluster.topic(topic_name_of(name), fresh=True)
 
     async def topic_configs(self, name: TopicName, *, node: int | None = None) -> list[ConfigValue]:
         """The topic's settings, sorted by name, as broker ``node`` or any broker knows them."""
-        return await describe_configs(self._cluster, TOPIC_RESOURCE, name_of(name), None, node)
+        return await describe_configs(self._cluster, TOPIC_RESOURCE, topic_name_of(name), None, node)
 
     async def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
@@ -238,12 +238,12 @@ class Admin(Queues, Access, Transactions, Mirrors):
         self, name: TopicName, *, set_values: Configs | None = None, unset: Iterable[str] = ()
     ) -> None:
         """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
-        name = name_of(name)
+        name = topic_name_of(name)
         await self._alter_configs(TOPIC_RESOURCE, name, set_values, unset, f"topic {name!r}")
 
     async def delete_records(self, topic: TopicName, partition: int, before: int) -> int:
         """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
-        topic = name_of(topic)
+        topic = topic_name_of(topic)
         wanted = apis.DeleteRecordsTopic(
             name=topic, partitions=[apis.DeleteRecordsPartition(partition_index=partition, offset=before)]
         )
@@ -251,7 +251,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
         async def request_delete_records() -> int:
             await self._cluster.topic(topic)
-            node = self._cluster.metadata.leader(topic, partition)
+            node = self._cluster.metadata.leader_id(topic, partition)
             answer = cast(apis.DeleteRecordsResponse, await self._cluster.call(DELETE_RECORDS, request, node=node))
             entry = _single_result(_single_result(answer.topics).partitions)
             if entry.error_code:
@@ -260,7 +260,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
                 )
             return entry.low_watermark
 
-        with needs_permission("DELETE", topic=topic):
+        with name_permission_on_denial("DELETE", topic=topic):
             return await self._cluster.retrying(
                 request_delete_records, what=f"deleting records of {topic}[{partition}]"
             )
@@ -311,7 +311,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         ``group.min.session.timeout.ms`` is above that. If the topic refuses a job, the redrive stops there, and the
         error says how to skip it. After such a stop or an interruption, up to 500 jobs may be sent twice.
         """
-        to = None if to is None else name_of(to)
+        to = None if to is None else topic_name_of(to)
         letters = await self._dead_letter_topic(name)
         topics = {where.topic for where in await self.queue_backlog(name)}
         return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
@@ -349,7 +349,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
     async def _require_partition_leaders(self, name: str) -> None:
         info = await self._cluster.topic(name, fresh=True)
         for partition in info.partitions:
-            self._cluster.metadata.leader(name, partition.index)
+            self._cluster.metadata.leader_id(name, partition.index)
 
     async def _send_change_request(
         self, api_key: int, request: Struct, entries: Callable[[Struct], Sequence[object]], about: str
@@ -385,7 +385,7 @@ async def describe_configs(
     # Not retried: a missing topic is reported, not waited for.
     answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
     result = _single_result(answer.results)
-    with needs_permission("DESCRIBE_CONFIGS", topic=name, group=name):
+    with name_permission_on_denial("DESCRIBE_CONFIGS", topic=name, group=name):
         _raise_if_error(result, f"configuration of {name!r}")
     return [
         ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)

@@ -25,7 +25,7 @@ class Controller:
         return int(self._cluster.request_timeout_s * 1000)
 
     @property
-    def node(self) -> int | None:
+    def target_node_id(self) -> int | None:
         """The broker that gets the requests, or None for any broker. The other brokers hear of a change later."""
         known = self._cluster.metadata
         return known.controller_id if self._node is None and known.controller_id in known.brokers else self._node
@@ -37,4 +37,4 @@ class Controller:
     async def call_once(self, api_key: int, request: Struct) -> Struct:
         """The answer to a request. Does not retry."""
         timeout_s = self._cluster.request_timeout_s + 1.0
-        return await self._cluster.call(api_key, request, node=self.node, timeout_s=timeout_s)
+        return await self._cluster.call(api_key, request, node=self.target_node_id, timeout_s=timeout_s)

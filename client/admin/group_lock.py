@@ -55,7 +55,7 @@ class GroupLock:
                 heartbeats.cancel()
         finally:
             self._cluster.release(self._purpose)
-            await self._leave()
+            await self._leave_group()
 
     async def commit(self, where: TopicPartition, offset: int) -> None:
         """Raises ClientError if the group was lost."""
@@ -80,12 +80,12 @@ class GroupLock:
     async def _join_with_allowed_timeout(self) -> None:
         for next_ms in OTHER_SESSIONS_MS:
             try:
-                return await self._join()
+                return await self._join_group()
             except errors.InvalidSessionTimeoutError:
                 self._session_ms = next_ms
-        return await self._join()
+        return await self._join_group()
 
-    async def _join(self) -> None:
+    async def _join_group(self) -> None:
         protocol = f"lock-{uuid.uuid4().hex}"
         request = apis.JoinGroupRequest(
             group_id=self._group,
@@ -127,7 +127,7 @@ class GroupLock:
             with contextlib.suppress(errors.LogeionError):  # the next commit reports a lost group
                 await self._coordinator.send_request(HEARTBEAT, request)
 
-    async def _leave(self) -> None:
+    async def _leave_group(self) -> None:
         if not self._member:
             return
         request = apis.LeaveGroupRequest(

@@ -165,7 +165,7 @@ class Groups(AdminBase):
 
     async def group_offsets(self, name: str) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition."""
-        return await self._group_calls.offsets(name)
+        return await self._group_calls.fetch_offsets(name)
 
     async def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
         """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""

@@ -70,7 +70,7 @@ async def newest_dead_letters(
     """At most ``limit`` letters of the queue in this topic, the newest first. Raises LogeionError."""
     logs, done = await fetch_offset_ranges(cluster, topic), None
     with contextlib.suppress(GroupAuthorizationFailedError):
-        done = await GroupOffsets(cluster).offsets(progress_group_id(queue))
+        done = await GroupOffsets(cluster).fetch_offsets(progress_group_id(queue))
     found: list[DeadLetter] = []
 
     async def scan_partition(where: TopicPartition) -> None:
@@ -81,7 +81,7 @@ async def newest_dead_letters(
         with contextlib.suppress(OffsetOutOfRangeError):  # retention has removed the older letters meanwhile
             while lacking and max(start, oldest - OTHERS_MAX) < end:
                 first, some = max(start, end - window), deque[DeadLetter](maxlen=lacking)
-                async for header, batch, shown in scan.batches(first, end):
+                async for header, batch, shown in scan.iter_batches(first, end):
                     for record in unpack(batch, header) if shown else ():
                         if first <= record.offset < end and (
                             letter := _parse_dead_letter(record, queue, where, sent_below)

@@ -68,21 +68,21 @@ async def plan_mirror(definition: MirrorDefinition, source: Cluster, target: Clu
     defaults = await reads.fetch_topic_defaults(target)
     with _label_source_errors(definition):
         plan = Plan(await _connect_and_get_cluster_id(definition, source, target))
-        topics = await _readable_topics(definition, source)
-        partitions = reads.partitions_of(topics.values())
+        topics = await _fetch_readable_topics(definition, source)
+        partitions = reads.all_topic_partitions(topics.values())
         starts = await reads.fetch_all_offsets(source, partitions, reads.START)
         ends = await reads.fetch_all_offsets(source, partitions, reads.END)
         for topic in topics.values():
-            offsets = sum(ends[where] - starts[where] for where in reads.partitions_of([topic]))
+            offsets = sum(ends[where] - starts[where] for where in reads.all_topic_partitions([topic]))
             plan.topics.append(
                 PlannedTopic(topic.name, topic.partitions, offsets, rules.initial_copy_settings(topic, defaults))
             )
         plan.warnings += _topic_warnings(definition, topics, defaults)
         if SCHEMAS_TOPIC in source.metadata.topics and SCHEMAS_TOPIC not in topics:
             plan.warnings.append(f"the schemas are not copied: add the topic {SCHEMAS_TOPIC} if records need them")
-        await _plan_groups(plan, source, topics)
+        await _add_groups_to_plan(plan, source, topics)
         await _plan_acls_users_quotas(plan, definition, Admin(source), topics)
-    await _check_target(plan, definition, target, topics, defaults)
+    await _check_target_cluster(plan, definition, target, topics, defaults)
     return plan
 
 
@@ -110,8 +110,8 @@ async def _connect_and_get_cluster_id(definition: MirrorDefinition, source: Clus
     return source.metadata.cluster_id or ""
 
 
-async def _readable_topics(definition: MirrorDefinition, source: Cluster) -> dict[str, TopicState]:
-    topics, failed = await reads.topic_states(source, definition)
+async def _fetch_readable_topics(definition: MirrorDefinition, source: Cluster) -> dict[str, TopicState]:
+    topics, failed = await reads.fetch_topic_states(source, definition)
     # The list of all topics hides those that the user may not describe. A question by name tells why one is missing.
     named = {name for name in definition.topics if not any(wildcard in name for wildcard in "*?[")}
     if excluded := [name for name in named if not definition.selects(name)]:
@@ -204,7 +204,7 @@ def _predict_copy_failures(topic: TopicState) -> Iterator[str]:
         )
 
 
-async def _plan_groups(plan: Plan, source: Cluster, topics: Mapping[str, TopicState]) -> None:
+async def _add_groups_to_plan(plan: Plan, source: Cluster, topics: Mapping[str, TopicState]) -> None:
     groups, denied = await Admin(source).groups(), []
     found = await GroupOffsets(source).committed_for_groups(
         group.group for group in groups if group.kind.lower() != SHARE
@@ -278,10 +278,10 @@ def _retention_warnings(
     found: dict[str, list[str]] = {}
     for name, topic in topics.items():
         if name in here and rules.retention_overrides(here[name]):
-            kept = rules.longer_retention(topic.settings, here[name].settings)
+            kept = rules.longer_retention_settings(topic.settings, here[name].settings)
             texts = [rules.format_retention_note(setting, topic, kept) for setting in kept]
         else:
-            shorter = rules.longer_retention(topic.settings, defaults)
+            shorter = rules.longer_retention_settings(topic.settings, defaults)
             texts = [
                 f"the source's {setting} replaces this cluster's default, {defaults[setting]}" for setting in shorter
             ]
@@ -290,9 +290,9 @@ def _retention_warnings(
     return [f"{text} ({format_first_names(names)})" for text, names in found.items()]
 
 
-async def _unselected_topics(target: Cluster, definition: MirrorDefinition) -> dict[str, TopicState]:
+async def _fetch_unselected_topics(target: Cluster, definition: MirrorDefinition) -> dict[str, TopicState]:
     """The topics here that the mirror does not select."""
-    states, _ = await reads.topic_states(target, MirrorDefinition(name=definition.name, source=definition.source))
+    states, _ = await reads.fetch_topic_states(target, MirrorDefinition(name=definition.name, source=definition.source))
     return {name: topic for name, topic in states.items() if not definition.selects(name)}
 
 
@@ -314,17 +314,17 @@ async def _check_partition_limit(plan: Plan, target: Cluster, topics: Mapping[st
         )
 
 
-async def _check_target(
+async def _check_target_cluster(
     plan: Plan,
     definition: MirrorDefinition,
     target: Cluster,
     topics: Mapping[str, TopicState],
     defaults: Mapping[str, str],
 ) -> None:
-    here, failed = await reads.topic_states(target, definition)
+    here, failed = await reads.fetch_topic_states(target, definition)
     reasons = {name: str(error) for name, error in failed.items() if name in topics}
     existing = [topic for topic in here.values() if topic.name in topics]
-    ends = await reads.fetch_all_offsets(target, reads.partitions_of(existing), reads.END)
+    ends = await reads.fetch_all_offsets(target, reads.all_topic_partitions(existing), reads.END)
     filled = {where.topic for where, end in ends.items() if end}
     for topic in existing:
         reasons[topic.name] = rules.topic_conflict_reason(
@@ -340,7 +340,7 @@ async def _check_target(
     plan.warnings += _retention_warnings(topics, here, defaults)
     marked = [
         name
-        for name, topic in (await _unselected_topics(target, definition)).items()
+        for name, topic in (await _fetch_unselected_topics(target, definition)).items()
         if topic.settings.get(MARK) == definition.name
     ]
     if marked:

@@ -16,7 +16,7 @@ from ..net.metadata import TopicInfo
 from ..permissions import add_missing_permission
 from ..positions import TopicPartition, partitions_by_topic
 from .admin import CREATE_TOPICS, DESCRIBE_CONFIGS, SOURCES, TOPIC_RESOURCE, Admin
-from .mirror_rules import TopicState, is_selected
+from .mirror_rules import TopicState, should_mirror_topic
 
 START, END = -2, -1
 TOPICS_AT_ONCE = 100
@@ -36,16 +36,16 @@ UNLISTED = {
 }
 
 
-async def selected_topics(cluster: Cluster, definition: MirrorDefinition) -> list[TopicInfo]:
+async def fetch_selected_topics(cluster: Cluster, definition: MirrorDefinition) -> list[TopicInfo]:
     """The cluster's topics that the mirror is about, sorted by name."""
-    return [topic for topic in await Admin(cluster).topics() if is_selected(definition, topic)]
+    return [topic for topic in await Admin(cluster).topics() if should_mirror_topic(definition, topic)]
 
 
-async def topic_states(
+async def fetch_topic_states(
     cluster: Cluster, definition: MirrorDefinition
 ) -> tuple[dict[str, TopicState], dict[str, errors.KafkaError]]:
     """The selected topics with their settings, and the error of each one that cannot be described."""
-    topics = await selected_topics(cluster, definition)
+    topics = await fetch_selected_topics(cluster, definition)
     failed = {name: error for name, error in cluster.metadata.failed.items() if definition.selects(name)}
     states = {}
     for at in range(0, len(topics), TOPICS_AT_ONCE):
@@ -72,7 +72,7 @@ async def topic_states(
     return states, failed
 
 
-def partitions_of(topics: Iterable[TopicState]) -> list[TopicPartition]:
+def all_topic_partitions(topics: Iterable[TopicState]) -> list[TopicPartition]:
     """All partitions of these topics."""
     return [TopicPartition(topic.name, index) for topic in topics for index in range(topic.partitions)]
 
@@ -84,7 +84,7 @@ async def fetch_available_offsets(
     led: dict[int, list[TopicPartition]] = {}
     for where in partitions:
         with contextlib.suppress(errors.KafkaError):
-            led.setdefault(cluster.metadata.leader(*where), []).append(where)
+            led.setdefault(cluster.metadata.leader_id(*where), []).append(where)
     found = {}
     for node, asked in led.items():
         with contextlib.suppress(ClientError):

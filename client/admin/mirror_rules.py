@@ -64,7 +64,7 @@ class TopicState(NamedTuple):
     own: frozenset[str]
 
 
-def is_selected(definition: MirrorDefinition, topic: TopicInfo) -> bool:
+def should_mirror_topic(definition: MirrorDefinition, topic: TopicInfo) -> bool:
     """Whether the mirror is about this topic."""
     of_brokers = topic.internal or any(fnmatchcase(topic.name, pattern) for pattern in BROKERS_TOPICS)
     return not of_brokers and definition.selects(topic.name)
@@ -131,7 +131,7 @@ def retention_overrides(topic: TopicState) -> dict[str, str]:
     return {name: topic.settings[name] for name in RETENTION if name in topic.own}
 
 
-def longer_retention(source: Mapping[str, str], here: Mapping[str, str]) -> dict[str, str]:
+def longer_retention_settings(source: Mapping[str, str], here: Mapping[str, str]) -> dict[str, str]:
     """The values that replace the source's, so that the copy deletes no record that either side keeps."""
     kept = {}
     for name in RETENTION:
@@ -156,7 +156,7 @@ def with_settings(topic: TopicState, values: Mapping[str, str]) -> TopicState:
 
 
 def format_retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> str:
-    """Says that one value of ``longer_retention`` stays."""
+    """Says that one value of ``longer_retention_settings`` stays."""
     ours = f"{name}={kept[name]}" if kept[name] else f"an empty {name}"
     text = f"the copy has {ours}, because the source's {name}={source.settings[name]} would delete more"
     if name == POLICY and kept[name] == "delete":
@@ -259,7 +259,7 @@ def _applies_to_users(acl: Acl, users: Collection[str]) -> bool:
     return acl.principal in users or EVERYBODY in users or (acl.principal == EVERYBODY and bool(users))
 
 
-def wanted_acls(theirs: set[Acl], ours: set[Acl], handed: set[Acl], topics: Collection[str]) -> set[Acl]:
+def desired_target_acls(theirs: set[Acl], ours: set[Acl], handed: set[Acl], topics: Collection[str]) -> set[Acl]:
     """The ACLs that a mirror of these topics wants here.
 
     An ACL that is ``handed`` over may cover a copy too, by a prefix or *. If it is missing here, the copy gets its own.

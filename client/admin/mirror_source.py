@@ -16,7 +16,7 @@ from logeion.wire.mirrors import Secrets, SecretText, Source, TlsFile
 from ..net.cluster import Cluster
 from ..profiles import merge_with_profile
 from ..security import Security, security_from_settings
-from ..settings import ClientSettings, cluster_settings, validate_settings
+from ..settings import ClientSettings, to_cluster_arguments, validate_settings
 
 # A system's whole bundle of CAs has about half as much.
 FILE_BYTES_MAX = 512 * 1024
@@ -34,9 +34,11 @@ def source_from_settings(settings: Mapping[str, Any]) -> tuple[Source, Secrets]:
         raise ConfigError("a mirror cannot renew tokens for OAUTHBEARER: use PLAIN, SCRAM or a client certificate")
     if given.get("ssl_context"):
         raise ConfigError("a mirror cannot store an ssl_context: name the files, as with ssl_cafile")
-    bootstrap, options = cluster_settings(given)
+    bootstrap, options = to_cluster_arguments(given)
     security: Security = options["security"]
-    prefixes = tuple(prefix for prefix, part in (("ssl_", security.tls), ("sasl_", security.login)) if part)
+    prefixes = tuple(
+        prefix for prefix, part in (("ssl_", security.current_tls_context), ("sasl_", security.login)) if part
+    )
     used = {name: value for name, value in given.items() if name.startswith(prefixes) and value not in (None, "")}
     public: dict[str, Any] = used | {"bootstrap_servers": bootstrap, "security_protocol": security.protocol}
     return Source(**{name: public[name] for name in Source.__struct_fields__ if name in public}), Secrets(
@@ -51,7 +53,7 @@ def _read_tls_file(name: str, path: Path) -> bytes:
     return path.read_bytes()
 
 
-def source_cluster(source: Source, secrets: Secrets, *, scratch: Path | None = None, **options: Any) -> Cluster:
+def build_source_cluster(source: Source, secrets: Secrets, *, scratch: Path | None = None, **options: Any) -> Cluster:
     """The source, not connected yet. ``options`` are those of ``Cluster``. Raises ConfigError, OSError.
 
     Python's ssl reads keys only from files. During this call they are in a private directory within ``scratch``.

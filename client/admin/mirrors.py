@@ -119,9 +119,9 @@ class Mirrors(AdminBase):
 async def describe_all_mirrors(admin: Mirrors) -> list[MirrorDescription]:
     """All mirrors with their progress, sorted by name."""
 
-    async def describe(listed: MirrorDescription) -> MirrorDescription:
+    async def describe_listed_mirror(listed: MirrorDescription) -> MirrorDescription:
         with contextlib.suppress(errors.ResourceNotFoundError):  # it has just been deleted
             return await admin.describe_mirror(listed.definition.name)
         return listed
 
-    return await asyncio.gather(*map(describe, await admin.mirrors()))
+    return await asyncio.gather(*map(describe_listed_mirror, await admin.mirrors()))

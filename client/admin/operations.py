@@ -389,7 +389,7 @@ class Operations:
         answer = await self._call_controller(REMOVE_VOTER, request, apis.RemoveRaftVoterResponse)
         _raise_if_error(answer.error_code, answer.error_message, "ALTER")
 
-    async def unregister(self, node: int) -> None:
+    async def unregister_broker(self, node: int) -> None:
         """Removes a node that is gone for good from the cluster.
 
         The node's replicas stay missing until they are reassigned. A node that still runs registers again. Raises

@@ -46,7 +46,7 @@ async def find_stalled_partitions(cluster: Cluster, partitions: Sequence[Partiti
         ]
 
 
-async def find_unwritable(cluster: Cluster, leader: int, topic: str, partitions: Iterable[int]) -> set[int]:
+async def find_unwritable_partitions(cluster: Cluster, leader: int, topic: str, partitions: Iterable[int]) -> set[int]:
     """Those of a leader's partitions whose disk is full, fails or hangs. The leader is asked once."""
     answers = await _list_latest_offsets(cluster, {(topic, number): leader for number in partitions}, PROBE_REPLICA_ID)
     return {number for (_, number), answer in answers.items() if answer.error_code == KafkaStorageError.code}
@@ -62,7 +62,7 @@ async def fetch_record_end_offsets(
     leaders = {}
     for where in partitions:
         with suppress(LogeionError):
-            leaders[where] = cluster.metadata.leader(*where)
+            leaders[where] = cluster.metadata.leader_id(*where)
     answers = await _list_latest_offsets(cluster, leaders, RECORDS_END_REPLICA_ID)
     return {where: answer.offset for where, answer in answers.items() if not answer.error_code}
 

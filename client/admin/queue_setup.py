@@ -46,7 +46,7 @@ class QueueSetup:
         self._cluster, self._group = cluster, group
         self._admin = Admin(cluster)
 
-    async def is_new(self) -> bool:
+    async def is_new_group(self) -> bool:
         """Whether the group does not exist yet."""
         try:
             await self._admin.queue(self._group)
@@ -57,7 +57,7 @@ class QueueSetup:
     async def fetch_settings(self) -> list[ConfigValue]:
         """All settings, as the broker that takes changes knows them."""
         return await self._cluster.retrying(
-            lambda: self._admin.queue_configs(self._group, node=Controller(self._cluster).node),
+            lambda: self._admin.queue_configs(self._group, node=Controller(self._cluster).target_node_id),
             what=f"the settings of queue {self._group!r}",
         )
 
@@ -83,7 +83,7 @@ class QueueSetup:
         if missing := {key: value for key, value in defaults.items() if key not in own}:
             await self._admin.alter_queue(self._group, set_values=missing)
         # Another first worker may just have set them. A leader that has not heard of them would skip or drop jobs.
-        if missing or await self.is_new():
+        if missing or await self.is_new_group():
             await self._cluster.retrying(
                 lambda: self._check_settings_propagated(defaults), what=f"settings of queue {self._group!r}"
             )

@@ -11,9 +11,9 @@ from logeion.wire import apis
 from logeion.wire.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, UnsupportedVersionError
 
 from ..errors import error_from_code
-from ..permissions import add_missing_permission, needs_permission
+from ..permissions import add_missing_permission, name_permission_on_denial
 from ..positions import TopicPartition, partitions_by_topic
-from ..topics import TopicName, name_of
+from ..topics import TopicName, topic_name_of
 from .groups import GroupInfo, GroupListing, GroupMember, Groups
 
 SHARE_GROUP_DESCRIBE, DESCRIBE_OFFSETS, ALTER_OFFSETS, DELETE_OFFSETS = 77, 90, 91, 92
@@ -74,7 +74,7 @@ class Queues(Groups):
             ).groups[0]
             if found.error_code == GroupIdNotFoundError.code:
                 raise GroupIdNotFoundError(f"there is no queue {name!r}")
-            with needs_permission("DESCRIBE", group=name):
+            with name_permission_on_denial("DESCRIBE", group=name):
                 _raise_if_error(found.error_code, found.error_message, f"queue {name!r}")
         workers = [
             GroupMember(
@@ -104,7 +104,7 @@ class Queues(Groups):
             answer = await self._group_calls.call_coordinator_once(
                 name, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse
             )
-            with needs_permission("DESCRIBE", group=name):
+            with name_permission_on_denial("DESCRIBE", group=name):
                 _raise_if_error(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {name!r}")
             found = {}
             for topic in answer.groups[0].topics:
@@ -132,14 +132,14 @@ class Queues(Groups):
             for topic, numbers in partitions_by_topic(offsets).items()
         ]
         request = apis.AlterShareGroupOffsetsRequest(name, topics)
-        with explain_unsupported_queues(), needs_permission("READ", group=name):
+        with explain_unsupported_queues(), name_permission_on_denial("READ", group=name):
             answer = await self._group_calls.call_coordinator(
                 name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse
             )
             _raise_if_error(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
             for row in topic.partitions:
-                with needs_permission("READ", topic=topic.topic_name):
+                with name_permission_on_denial("READ", topic=topic.topic_name):
                     _raise_if_error(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
 
     async def delete_queue(self, name: str, *, topics: Iterable[TopicName] | None = None) -> None:
@@ -152,15 +152,15 @@ class Queues(Groups):
             await self.delete_group(name)
             return
         request = apis.DeleteShareGroupOffsetsRequest(
-            name, [apis.DeleteShareGroupOffsetsRequestTopic(name_of(topic)) for topic in topics]
+            name, [apis.DeleteShareGroupOffsetsRequestTopic(topic_name_of(topic)) for topic in topics]
         )
         answer = await self._group_calls.call_coordinator(
             name, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse
         )
-        with needs_permission("DELETE", group=name):
+        with name_permission_on_denial("DELETE", group=name):
             _raise_if_error(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
-            with needs_permission("READ", topic=topic.topic_name):
+            with name_permission_on_denial("READ", topic=topic.topic_name):
                 _raise_if_error(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {name!r}")
 
 

@@ -147,7 +147,7 @@ class Redrive:
     async def _resend_or_count(self, limit: int | None, lock: GroupLock | None) -> Redriven:
         """Without the lock, the letters are only counted."""
         group = progress_group_id(self._queue)
-        done = await GroupOffsets(self._cluster).offsets(group)
+        done = await GroupOffsets(self._cluster).fetch_offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
         async with Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer:
             for where, (start, _, end) in (await fetch_offset_ranges(self._cluster, self._letters_topic)).items():
@@ -159,13 +159,13 @@ class Redrive:
                             return Redriven(dict(self._sent), self._empty)
                         some = letters[: min(left, size)]
                         del letters[: len(some)]
-                        refused = await self._resend_letters(some, producer if lock else None)
+                        refused = await self._resend_dead_letters(some, producer if lock else None)
                         size = min(2 * size, self._together)
                         if lock is None:
                             continue
                         # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
                         for letter in refused:
-                            if error := (await self._resend_letters([letter], producer)).get(letter):
+                            if error := (await self._resend_dead_letters([letter], producer)).get(letter):
                                 await lock.commit(where, letter.at)
                                 raise _stuck_letter_error(error, group, where, letter.at) from error
                         await lock.commit(where, some[-1].at + 1)
@@ -177,7 +177,7 @@ class Redrive:
         letters: list[Letter] = []
         size = 0
         try:
-            async for header, batch, shown in scan.batches(start, end):
+            async for header, batch, shown in scan.iter_batches(start, end):
                 records = [record for record in self._unpack(batch, header) if record.offset >= start] if shown else []
                 letters += filter(None, (parse_dead_letter(record, self._queue) for record in records))
                 size += header.size
@@ -189,7 +189,9 @@ class Redrive:
             raise ClientError(f"old letters of {where.topic!r} were deleted meanwhile", "redrive again") from error
         yield letters
 
-    async def _resend_letters(self, letters: Sequence[Letter], producer: Producer | None) -> dict[Letter, LogeionError]:
+    async def _resend_dead_letters(
+        self, letters: Sequence[Letter], producer: Producer | None
+    ) -> dict[Letter, LogeionError]:
         """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted."""
         # A letter's headers are not trusted to choose just any topic.
         if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._topics)):
@@ -245,19 +247,19 @@ class Redrive:
                     for time in (EARLIEST, LATEST)
                 ]
                 scan = Scan(self._cluster, place, info.topic_id, committed=False)
-                for record in await _records_at(
+                for record in await _fetch_records_at_offsets(
                     scan, deque(sorted(offset for offset in offsets if start <= offset < end)), self._unpack
                 ):
                     found[place, record.offset] = record
         return found
 
 
-async def _records_at(scan: Scan, offsets: deque[int], unpack: Unpack) -> list[Record]:
+async def _fetch_records_at_offsets(scan: Scan, offsets: deque[int], unpack: Unpack) -> list[Record]:
     """The records at those of these ascending offsets that have one."""
     found: list[Record] = []
     while offsets:
         try:
-            async for header, batch, shown in scan.batches(offsets[0], offsets[-1] + 1):
+            async for header, batch, shown in scan.iter_batches(offsets[0], offsets[-1] + 1):
                 here = set()
                 while offsets and offsets[0] < header.next_offset:
                     here.add(offsets.popleft())

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import cast
 
 from logeion.wire import apis, errors
-from logeion.wire.receipts import is_receipt
+from logeion.wire.receipts import is_receipt_group
 from logeion.wire.schema.groups import HiddenReaders
 
 from ..consumer.scan import for_each_concurrently
@@ -31,7 +31,7 @@ async def find_redrive_side_effects(
     admin, targets = Admin(cluster), sorted(topics)
     if not targets:
         return []
-    groups = [listed for listed in await admin.groups() if listed.group != name and not is_receipt(listed.group)]
+    groups = [listed for listed in await admin.groups() if listed.group != name and not is_receipt_group(listed.group)]
     if (idle_count := sum(group.idle for group in groups)) > IDLE_MAX:
         warn(f"{idle_count} idle groups were not checked, and may get the jobs a second time")
         groups = [group for group in groups if not group.idle]

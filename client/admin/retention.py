@@ -58,7 +58,7 @@ class DueRecords:
         self._cluster = cluster
         self._limits: dict[str, int] = {}  # by topic, the age that causes a warning; -1: none does
 
-    async def check_age(self, topic: str, age_ms: int) -> str | None:
+    async def warning_if_past_retention(self, topic: str, age_ms: int) -> str | None:
         """The warning for a record of this age, at most once for each topic."""
         if age_ms < CHECKED_AGE_MS:
             return None

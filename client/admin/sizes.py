@@ -31,7 +31,7 @@ class TopicSize(NamedTuple):
     size_bytes: int | None
 
 
-async def topic_sizes(cluster: Cluster, topics: Sequence[TopicInfo], within_s: float) -> dict[str, TopicSize]:
+async def fetch_topic_sizes(cluster: Cluster, topics: Sequence[TopicInfo], within_s: float) -> dict[str, TopicSize]:
     """The size of each topic, as far as its leaders tell it in this time."""
     led: dict[int, dict[str, list[int]]] = {}
     for topic in topics:

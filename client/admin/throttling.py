@@ -81,7 +81,7 @@ class Throttling:
                 [_build_config_resource(TOPIC_RESOURCE, *change) for change in changes.items()],
             )
             await retry_if_broker_leaves(
-                cluster, lambda: _send_alter_configs(cluster, resources, Controller(cluster).node)
+                cluster, lambda: _send_alter_configs(cluster, resources, Controller(cluster).target_node_id)
             )
 
     async def _alter_broker_configs(self, nodes: Sequence[int], changes: list[Change]) -> None:

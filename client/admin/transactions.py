@@ -12,7 +12,7 @@ from logeion.wire import apis, errors
 
 from ..net.cluster import Cluster
 from ..net.coordinators import TRANSACTION, Coordinator, raise_first_error
-from ..permissions import needs_permission
+from ..permissions import name_permission_on_denial
 from ..positions import TopicPartition, partitions_by_topic
 from ..producer.sender import INIT_PRODUCER_ID
 from .access import Access
@@ -75,7 +75,7 @@ class Transactions(AdminBase):
             count = len((await self._cluster.topic(topic, fresh=True)).partitions)
             for number in numbers:
                 if not 0 <= number < count:
-                    self._cluster.metadata.leader(topic, number)  # raises now, where it is not retried
+                    self._cluster.metadata.leader_id(topic, number)  # raises now, where it is not retried
         return await self._cluster.retrying(
             lambda: self._describe_producers(wanted), what="the producers of partitions"
         )
@@ -86,7 +86,9 @@ class Transactions(AdminBase):
         Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
         error if the user's permissions hide what the search needs.
         """
-        return await self._cluster.retrying(lambda: self._find_hanging(older_than_s), what="the hanging transactions")
+        return await self._cluster.retrying(
+            lambda: self._find_hanging_transactions(older_than_s), what="the hanging transactions"
+        )
 
     async def abort_hanging_transaction(self, found: HangingTransaction) -> None:
         """Writes an abort marker into the partition of a transaction from ``hanging_transactions``.
@@ -101,7 +103,7 @@ class Transactions(AdminBase):
                 self._cluster, active.tp, active.producer_id, active.producer_epoch, active.coordinator_epoch
             )
 
-    async def _find_hanging(self, older_than_s: float) -> list[HangingTransaction]:
+    async def _find_hanging_transactions(self, older_than_s: float) -> list[HangingTransaction]:
         await self._cluster.refresh()
         topics = self._cluster.metadata.topics
         if STATE_TOPIC not in topics:
@@ -152,7 +154,7 @@ class Transactions(AdminBase):
     async def _describe_producers(self, partitions: Iterable[tuple[str, int]]) -> list[ProducerInfo]:
         by_leader: dict[int, list[tuple[str, int]]] = {}
         for tp in partitions:
-            by_leader.setdefault(self._cluster.metadata.leader(*tp), []).append(tp)
+            by_leader.setdefault(self._cluster.metadata.leader_id(*tp), []).append(tp)
         found = []
         for node, some in by_leader.items():
             found += await describe_producers_on_broker(self._cluster, node, some)
@@ -191,7 +193,7 @@ async def describe_producers_on_broker(
     found = []
     for topic in cast(apis.DescribeProducersResponse, answer).topics:
         for entry in topic.partitions:
-            with needs_permission("READ", topic=topic.name):
+            with name_permission_on_denial("READ", topic=topic.name):
                 raise_first_error([(entry.error_code, f"{topic.name}[{entry.partition_index}]")])
             found += [
                 _to_producer_info(topic.name, entry.partition_index, producer) for producer in entry.active_producers
@@ -227,10 +229,10 @@ async def write_abort_marker(
     about = f"the abort marker for {tp.topic}[{tp.partition}]"
 
     async def send_marker_once() -> None:
-        request, node = apis.WriteTxnMarkersRequest(markers=[marker]), cluster.metadata.leader(*tp)
+        request, node = apis.WriteTxnMarkersRequest(markers=[marker]), cluster.metadata.leader_id(*tp)
         answer = cast(apis.WriteTxnMarkersResponse, await cluster.call(WRITE_TXN_MARKERS, request, node=node))
         topics = [topic for result in answer.markers for topic in result.topics]
-        with needs_permission("ALTER"):
+        with name_permission_on_denial("ALTER"):
             raise_first_error((partition.error_code, about) for topic in topics for partition in topic.partitions)
 
     await cluster.topic(tp.topic)

@@ -9,7 +9,7 @@ from typing import NamedTuple, cast
 
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, LogeionError
-from logeion.wire.receipts import is_receipt
+from logeion.wire.receipts import is_receipt_group
 
 from .. import clock
 from ..consumer.consumer import EARLIEST, LIST_OFFSETS
@@ -45,7 +45,7 @@ class TrimEffects(NamedTuple):
         return {"freed_bytes": self.freed_bytes, "groups": groups, "all_groups": self.all_groups}
 
 
-async def predict_trim(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEffects:
+async def predict_trim_effects(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEffects:
     """Raises no error of the cluster: a trim cures a full disk, on which the coordinators may not answer."""
     cuts = {where: placed for where, placed in plan.items() if placed.offset > placed.start}
     if not cuts:
@@ -55,13 +55,13 @@ async def predict_trim(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEff
         async with clock.timeout(within_s):
             await cluster.refresh(list(partitions_by_topic(cuts)))
             freed = await _count_freed_bytes(cluster, cuts)
-            all_groups = await _count_unread(cluster, cuts, unread)
+            all_groups = await _count_unread_records(cluster, cuts, unread)
     groups = sorted(unread, key=lambda listed: (listed.idle, -unread[listed], listed.group))
     return TrimEffects(freed, {listed.group: unread[listed] for listed in groups}, all_groups)
 
 
 async def _count_freed_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
-    leaders = {where: cluster.metadata.leader(*where) for where in cuts}
+    leaders = {where: cluster.metadata.leader_id(*where) for where in cuts}
     sizes: list[int] = []
 
     def build_partition_request(where: TopicPartition) -> apis.ListOffsetsPartition:
@@ -81,14 +81,14 @@ async def _count_freed_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
     return sum(sizes) if len(sizes) == len(cuts) else None
 
 
-async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing, int]) -> bool:
+async def _count_unread_records(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing, int]) -> bool:
     """Fills ``unread``, which so outlasts a timeout. Returns whether all groups have answered."""
     admin, all_groups = Queues(cluster), True
     ends = await fetch_record_end_offsets(cluster, cuts)
-    groups = [listed for listed in await admin.groups() if not is_receipt(listed.group)]
+    groups = [listed for listed in await admin.groups() if not is_receipt_group(listed.group)]
     topics = {where.topic for where in cuts}
 
-    async def find_positions(listed: GroupListing) -> dict[TopicPartition, int]:
+    async def fetch_group_positions(listed: GroupListing) -> dict[TopicPartition, int]:
         if listed.kind.lower() == SHARE:
             backlog = (await admin.queue_backlog(listed.group)).items()
             return {where: jobs.start_offset or 0 for where, jobs in backlog if jobs.lag != 0}
@@ -105,7 +105,7 @@ async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing,
     async def count_group_unread(listed: GroupListing) -> None:
         nonlocal all_groups
         try:
-            positions = await find_positions(listed)
+            positions = await fetch_group_positions(listed)
         except LogeionError as error:
             all_groups &= isinstance(error, GroupIdNotFoundError)
             return

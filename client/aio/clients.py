@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..consumer.forgotten import Finalizer
 from ..consumer.member import Callback
 from ..errors import ClosedError
@@ -111,7 +111,7 @@ class Producer(CoreProducer):
             if self._open_clients is not None:
                 self._open_clients.add(self)
 
-    @checks_arguments
+    @with_argument_checks
     async def prepare(self, topic: str | Topic[Any, Any], *, auto_create: bool = True) -> int:
         """Fetches the topic's metadata and registers its schemas, as ``send_nowait`` needs.
 
@@ -150,7 +150,7 @@ class Producer(CoreProducer):
         sources = [transaction_source_for(consumer) for consumer in consumers]
         await self.transactions.begin(sources)
 
-    @checks_arguments
+    @with_argument_checks
     async def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
 
@@ -166,7 +166,7 @@ class Producer(CoreProducer):
         """Aborts the transaction, if one is open. Raises TransactionError."""
         await self.transactions.abort()
 
-    @checks_arguments
+    @with_argument_checks
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.
 
@@ -216,7 +216,7 @@ class Consumer(Subscriber[K, V]):
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None: ...
 
-    @checks_arguments
+    @with_argument_checks
     def __init__(
         self,
         *topics: Any,

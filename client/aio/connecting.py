@@ -8,7 +8,7 @@ from typing import Any, TypeVar, Unpack, overload
 from logeion.wire.errors import ConfigError
 
 from ..admin.admin import Admin
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..consumer.closing import run_to_completion
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
@@ -20,7 +20,7 @@ from ..settings import (
     FetchSettings,
     ProducerSettings,
     QueueSettings,
-    cluster_settings,
+    to_cluster_arguments,
     validate_settings,
 )
 from ..topics import Topic
@@ -32,7 +32,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-@checks_arguments
+@with_argument_checks
 class Client:
     """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
 
@@ -143,7 +143,7 @@ class Client:
         )
 
 
-@checks_arguments
+@with_argument_checks
 def connect(
     bootstrap: str | Sequence[str] | None = None,
     *,
@@ -169,5 +169,5 @@ def build_cluster(
                 "the brokers are given twice, as the first argument and as bootstrap_servers: leave one out"
             )
         taken["bootstrap_servers"] = bootstrap
-    addresses, options = cluster_settings(merge_with_profile(taken))
+    addresses, options = to_cluster_arguments(merge_with_profile(taken))
     return Cluster(addresses, **options)

@@ -13,7 +13,7 @@ from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, telemetry
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..consumer.closing import Closing
 from ..errors import ClosedError, LockLostError
 from ..forks import warn_close_after_fork
@@ -104,7 +104,7 @@ class Queue(Generic[K, V]):
         self._start()
         connections = AsyncConnections()
 
-        async def handle(job: Job[K, V]) -> None:
+        async def handle_job(job: Job[K, V]) -> None:
             with guard_job_attempt(self._group, job, connections.close_broken):
                 result = handler(job)
                 check_handler_result(await result if inspect.isawaitable(result) else result)
@@ -112,7 +112,7 @@ class Queue(Generic[K, V]):
         try:
             async with asyncio.TaskGroup() as tasks:
                 while (job := await self.next_readable()) is not None:
-                    tasks.create_task(handle(job))
+                    tasks.create_task(handle_job(job))
         except ExceptionGroup as group:
             first = group.exceptions[0]
             raise first from first.__cause__
@@ -123,21 +123,21 @@ class Queue(Generic[K, V]):
         """Internal: like ``poll(None)``, but the errors of single jobs are only logged."""
         while not self.stopped:
             try:
-                return await self._poll(None, logs=True)
+                return await self._poll_job(None, logs=True)
             except LockLostError:
                 continue  # the worker has logged it
         return None
 
-    @checks_arguments
+    @with_argument_checks
     async def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
-        return await self._poll(timeout, logs=False)
+        return await self._poll_job(timeout, logs=False)
 
-    async def _poll(self, timeout: float | None, *, logs: bool) -> Job[K, V] | None:
+    async def _poll_job(self, timeout: float | None, *, logs: bool) -> Job[K, V] | None:
         self._start()
         until = None if timeout is None else clock.now() + timeout
         while (lock := await self._next_job_lock(until)) is not None:
@@ -173,7 +173,7 @@ class Queue(Generic[K, V]):
             self._readers.clear_unknown_schemas()
             return self._decode_job(lock)
         except BaseException as error:
-            self._waiting.append(lock)  # ``_poll`` decodes it again, and handles the error
+            self._waiting.append(lock)  # ``_poll_job`` decodes it again, and handles the error
             if not isinstance(error, Exception):
                 raise
             return None
@@ -203,19 +203,19 @@ class Queue(Generic[K, V]):
     async def _acquire_new_job_lock(self, until: float | None) -> Lock | None:
         machine, timer = self._worker.machine, None
         if not self._warned and machine.running_count >= machine.max_jobs:
-            timer = clock.call_later(FULL_S, self._warn_if_full)
+            timer = clock.call_later(FULL_S, self._warn_of_forgotten_jobs)
         try:
             if (lock := await self._source.take_job(until)) is not None:
                 telemetry.CONSUMED.add(1, self._group, lock.source.topic)
             return lock
         except LogeionError as error:
-            telemetry.READ_ERRORS.add(1, self._group, telemetry.error_type(error))
+            telemetry.READ_ERRORS.add(1, self._group, telemetry.error_type_label(error))
             raise
         finally:
             if timer is not None:
                 timer.cancel()
 
-    def _warn_if_full(self) -> None:
+    def _warn_of_forgotten_jobs(self) -> None:
         if (lock := self._worker.machine.find_forgotten_job()) is not None and not self._warned:
             self._warned = True
             log.warning(
@@ -231,7 +231,7 @@ class Queue(Generic[K, V]):
         try:
             return self._decode_job(lock)
         except DecodeError as error:
-            telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type(error))
+            telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type_label(error))
             if topic.policy == "raise":
                 raise
             if topic.policy == "dead-letter":

@@ -11,7 +11,7 @@ from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartiti
 
 from .. import clock, crashes, telemetry
 from ..answers import Piece
-from ..arguments import checks_arguments, coerce_argument
+from ..arguments import coerce_argument, with_argument_checks
 from ..consumer import starts
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
@@ -23,7 +23,7 @@ from ..consumer.joining import create_member
 from ..consumer.life import Event, Life, State
 from ..consumer.member import Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
-from ..consumer.tasks import cancel_and_wait, start_task
+from ..consumer.tasks import cancel_and_wait, start_unlogged_task
 from ..errors import ArgumentError, ClosedError
 from ..forks import warn_close_after_fork
 from ..net.cluster import Cluster
@@ -129,7 +129,7 @@ class Subscriber(Generic[K, V]):
         async with self.closing.interrupt_on_close():
             await self._start()
             if not self._placed:
-                await self._run_shielded(self._place)
+                await self._run_shielded(self._start_partition_assignment)
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
@@ -147,7 +147,7 @@ class Subscriber(Generic[K, V]):
             self._placed = True
             self.member.start()
 
-    async def _place(self) -> None:
+    async def _start_partition_assignment(self) -> None:
         """The part of the start that needs the brokers."""
         if self._until_end and self._consumer.ends is None:
             self._consumer.ends = await self.end_offsets()
@@ -160,7 +160,7 @@ class Subscriber(Generic[K, V]):
     async def _run_shielded(self, work: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
         """Runs ``work``, which goes on if the caller times out. The next call then waits for the same run."""
         name = work.__name__
-        task = self._steps[name] = self._steps.get(name) or start_task(work(*arguments))
+        task = self._steps[name] = self._steps.get(name) or start_unlogged_task(work(*arguments))
         if not task.done():
             await asyncio.wait([task])
         self._steps.pop(name, None)
@@ -175,7 +175,7 @@ class Subscriber(Generic[K, V]):
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
         records = self._iter_records()
-        return records if telemetry.tracer is None else TracedLoop(records, self._spans, self._spans.begin)
+        return records if telemetry.tracer is None else TracedLoop(records, self._spans, self._spans.begin_record_span)
 
     async def _iter_records(self) -> AsyncGenerator[Record[K, V], None]:
         self.usable()
@@ -188,14 +188,14 @@ class Subscriber(Generic[K, V]):
                 if self._at_end:
                     return
 
-    @checks_arguments
+    @with_argument_checks
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> AsyncIterator[Batch[K, V]]:
         """Iterates over batches of up to ``max_records`` records (default: ``max_poll_records``).
 
         A batch holds the records that arrive within ``max_wait`` seconds of its first one.
         """
         batches = self._iter_batches(max_records, max_wait)
-        return batches if telemetry.tracer is None else TracedLoop(batches, self._spans, self._spans.begin_batch)
+        return batches if telemetry.tracer is None else TracedLoop(batches, self._spans, self._spans.begin_batch_span)
 
     async def _iter_batches(self, max_records: int | None, max_wait: float) -> AsyncGenerator[Batch[K, V], None]:
         self.usable()
@@ -204,15 +204,15 @@ class Subscriber(Generic[K, V]):
             while batch := await self.next_batch(max_records, max_wait):
                 yield batch
 
-    @checks_arguments
+    @with_argument_checks
     async def batch(self, max_records: int | None = None, max_wait: float = 0.2) -> Batch[K, V]:
         """The next batch, of at least one record; an empty one only ``at_end``.
 
         No record is lost to an error or a cancellation: records gathered by then are in the next batch.
         """
-        self._spans.end()
+        self._spans.end_span()
         batch = await self.next_batch(max_records, max_wait)
-        self._spans.begin_batch(batch)
+        self._spans.begin_batch_span(batch)
         return batch
 
     async def next_batch(self, max_records: int | None, max_wait: float) -> Batch[K, V]:
@@ -239,13 +239,13 @@ class Subscriber(Generic[K, V]):
                     drops, had = self._consumer.drops, gathered.count
                     await self.fill(until - now, idle=False)
                     if self._consumer.drops != drops:  # by another task's seek, or a lost partition
-                        handout.drop_outdated(gathered)
+                        handout.drop_outdated_records(gathered)
                 else:
                     await self.fill()
                     if self._at_end:
                         break
         except BaseException:
-            handout.put_back(gathered)
+            handout.put_back_records(gathered)
             raise
         handout.refresh_finished_offsets()
         return Batch(handout.deliver_batch(gathered), self, handout.ends.copy())
@@ -272,7 +272,7 @@ class Subscriber(Generic[K, V]):
         try:
             handout.fill_batch(gathered, max_records)
         except BaseException:
-            handout.put_back(gathered)
+            handout.put_back_records(gathered)
             raise
         return handout.deliver_batch(gathered)
 
@@ -311,21 +311,27 @@ class Subscriber(Generic[K, V]):
                     await self._start()
                     if self.member is None and self._reset != "earliest":
                         await clock.wait_first_done(
-                            [self._steps.setdefault("_place", start_task(self._place()))], PLACING_S
+                            [
+                                self._steps.setdefault(
+                                    "_start_partition_assignment",
+                                    start_unlogged_task(self._start_partition_assignment()),
+                                )
+                            ],
+                            PLACING_S,
                         )
                 with contextlib.suppress(TimeoutError):
                     async with clock.timeout_at(until):
                         await self._fill_buffer(idle)
             except LogeionError as error:
                 if not isinstance(error, ClosedError):
-                    telemetry.READ_ERRORS.add(1, self._group or "", telemetry.error_type(error))
+                    telemetry.READ_ERRORS.add(1, self._group or "", telemetry.error_type_label(error))
                 raise
 
     async def _fill_buffer(self, idle: bool) -> None:
         self._at_end = False
         if not self._placed:
             try:
-                await self._run_shielded(self._place)
+                await self._run_shielded(self._start_partition_assignment)
             except LogeionError as error:
                 if isinstance(error, UnknownTopicOrPartitionError) or not retry_advice(error).retry:
                     raise
@@ -335,25 +341,25 @@ class Subscriber(Generic[K, V]):
                 *await self._run_shielded(self._send_to_dead_letter_topic, *self._handout.dead)
             )
         elif not idle:
-            await self._fetch(idle=False)
+            await self._fetch_records_or_schema(idle=False)
         else:
             self.finish()
             if self.member is None:
-                await self._fetch(idle=True)
+                await self._fetch_records_or_schema(idle=True)
                 self._at_end = self._has_read_all
                 return
             with self.member.while_polling():
                 await self.member.wait_until_readable()
-                await self._fetch(idle=True)
+                await self._fetch_records_or_schema(idle=True)
                 if self._has_read_all:
-                    final = await self._run_shielded(self._stable_assignment)
+                    final = await self._run_shielded(self._await_stable_assignment)
                     self._at_end = self._has_read_all and final == self.assignment
 
     @property
     def _has_read_all(self) -> bool:
         return self._consumer.finished and self._handout.is_empty
 
-    async def _stable_assignment(self) -> list[TopicPartition] | None:
+    async def _await_stable_assignment(self) -> list[TopicPartition] | None:
         """The member's partitions, once the group moves none. A member that ended sooner could leave some unread."""
         assert self.member is not None
         try:
@@ -373,7 +379,7 @@ class Subscriber(Generic[K, V]):
         """Whether the last read has found that a consumer with ``until="end"`` has no more records."""
         return self._at_end
 
-    async def _fetch(self, *, idle: bool) -> None:
+    async def _fetch_records_or_schema(self, *, idle: bool) -> None:
         if (lacking := self._handout.lacking) is not None:
             self._handout.lacking = None
             await self._readers.fetch_schema(lacking)
@@ -397,7 +403,7 @@ class Subscriber(Generic[K, V]):
     def _buffer_records(self, chunks: list[tuple[Position, Any]]) -> None:
         for position, records in chunks:
             self._readers.clear_unknown_schemas()
-            self._handout.add(position, records)
+            self._handout.add_records(position, records)
             telemetry.CONSUMED.add(len(records), self._group or "", position.tp.topic)
 
     def _lag_samples(self) -> telemetry.Samples:
@@ -418,7 +424,7 @@ class Subscriber(Generic[K, V]):
         await self._dead_letters.send(topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error))
         return position, error
 
-    @checks_arguments
+    @with_argument_checks
     def assign(
         self, positions: Mapping[TopicPartition, int], epochs: Mapping[TopicPartition, int] | None = None
     ) -> None:
@@ -439,7 +445,7 @@ class Subscriber(Generic[K, V]):
 
     # Positions and commits
 
-    @checks_arguments
+    @with_argument_checks
     def position(self, tp: TopicPartition) -> int:
         """The offset of the next record to be handed out. Raises KeyError if the partition is not assigned."""
         return self._position(tp)
@@ -448,7 +454,7 @@ class Subscriber(Generic[K, V]):
         waiting = self._handout.next_offset(self._consumer.at(tp))
         return self._consumer.position(*tp) if waiting is None else waiting
 
-    @checks_arguments
+    @with_argument_checks
     async def end_offsets(self, *partitions: TopicPartition) -> dict[TopicPartition, int]:
         """The offset after the last record of these partitions (default: all of the consumer's topics).
 
@@ -462,7 +468,7 @@ class Subscriber(Generic[K, V]):
             if not partitions:
                 wanted += [TopicPartition(name, partition.index) for partition in info.partitions]
         for tp in partitions:
-            if not 0 <= tp.partition < len(self._cluster.metadata.topic(tp.topic).partitions):
+            if not 0 <= tp.partition < len(self._cluster.metadata.require_topic(tp.topic).partitions):
                 raise UnknownTopicOrPartitionError(f"topic {tp.topic!r} has no partition {tp.partition}")
         return await self._consumer.offsets_at(wanted, LATEST)
 
@@ -480,7 +486,7 @@ class Subscriber(Generic[K, V]):
 
         return await self._cluster.retrying(
             fetch_topic_once, what=f"metadata of {name!r}"
-        ) or self._cluster.metadata.topic(name)
+        ) or self._cluster.metadata.require_topic(name)
 
     def stand(self, *, finished: bool = False) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """Internal: the ``position`` of each assigned partition, and the leader epoch of the record before it (-1:
@@ -496,7 +502,7 @@ class Subscriber(Generic[K, V]):
     def ready(self) -> bool:
         """Internal: whether ``take`` probably has a record: whether it can be decoded is only known once it is
         taken."""
-        return self._handout.ready
+        return self._handout.has_unpaused_records
 
     @property
     def handout(self) -> Handout[K, V]:
@@ -538,7 +544,7 @@ class Subscriber(Generic[K, V]):
         if self.commits_current:
             self.finish()
         if self.member is not None:
-            await self.member.commit()
+            await self.member.commit_finished_records()
 
     async def commit_to(self, ends: Ends | None) -> None:
         """Internal: ``commit`` without the records that were handed out after a batch, whose ``ends`` these are."""
@@ -553,13 +559,13 @@ class Subscriber(Generic[K, V]):
                 limits[tp] = end
             elif self.commits_current:
                 position.progress.mark_finished(handed)
-        await self.member.commit(ends=limits)
+        await self.member.commit_finished_records(ends=limits)
 
     async def committed(self) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty without a group."""
         if self._group is None:
             return {}
-        ask = GroupOffsets(self._cluster).committed
+        ask = GroupOffsets(self._cluster).fetch_offsets_with_metadata
         found = await ask(self._group, stable=True)
         # Kafka confirms a transaction before its offsets are visible. A first offset is awaited only if asked by name.
         if missing := [tp for tp in self.assignment if tp not in found]:
@@ -567,7 +573,7 @@ class Subscriber(Generic[K, V]):
                 found |= await ask(self._group, missing, stable=True, deadline_s=FIRST_COMMIT_S)
         return {tp: found[tp].offset for tp in sorted(found)}
 
-    @checks_arguments
+    @with_argument_checks
     async def seek(self, tp: TopicPartition, offset: int) -> None:
         """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned.
 
@@ -592,7 +598,7 @@ class Subscriber(Generic[K, V]):
         """Whether the consumer waits for partitions, and this one may be among them."""
         return tp.topic in self._topics and not self._consumer.positions
 
-    @checks_arguments
+    @with_argument_checks
     async def seek_to_time(self, timestamp_ms: int) -> None:
         """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end.
 
@@ -610,7 +616,7 @@ class Subscriber(Generic[K, V]):
         """Continues each assigned partition at its first record; see ``seek_to_time``."""
         await self.seek_to_time(EARLIEST)
 
-    @checks_arguments
+    @with_argument_checks
     async def pause(self, *partitions: TopicPartition) -> None:
         """Stops reading these partitions until ``resume``, or until they go to another member.
 
@@ -619,7 +625,7 @@ class Subscriber(Generic[K, V]):
         """
         self._set_paused(partitions, True)
 
-    @checks_arguments
+    @with_argument_checks
     async def resume(self, *partitions: TopicPartition) -> None:
         """Continues reading these paused partitions (default: all). Raises KeyError as ``pause`` does."""
         self._set_paused(partitions, False)
@@ -629,7 +635,7 @@ class Subscriber(Generic[K, V]):
             if self._consumer.at(tp) is None and not self._may_be_assigned(tp):
                 raise KeyError(tp)
         assigned = self.assignment
-        self._life.controls.pause(partitions, paused, assigned)
+        self._life.controls.set_paused(partitions, paused, assigned)
         for tp in (partitions or assigned) if assigned else ():
             # Fetched records that are not handed out yet are dropped here, and fetched again after ``resume``.
             left = self._handout.next_offset(before := self._consumer.at(tp))
@@ -648,7 +654,7 @@ class Subscriber(Generic[K, V]):
             return
         if self.closing.begun and self.in_callback:
             return  # the first ``close`` waits for this callback
-        self._spans.end()
+        self._spans.end_span()
         self._dispatch_event(Event.CLOSE)
         self._consumer.stop()
         await self.closing.close(self._close, lambda: self._dispatch_event(Event.CANCEL))

@@ -53,7 +53,7 @@ class Admin:
         elif background is None or config or settings:
             raise TypeError(SETTINGS_BY_NAME)
         self._core = Core(cluster)
-        self._run, self._end = background.run, background.run_close
+        self._run, self._end = background.run_and_wait, background.run_close_unless_forked
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background) -> Admin:

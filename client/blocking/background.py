@@ -125,7 +125,9 @@ class Background:
         )
         clock.use_unfrozen_clock(self.loop)
         self.pid: int = os.getpid()
-        self.thread: threading.Thread = threading.Thread(target=self._run, name="logeion-client", daemon=True)
+        self.thread: threading.Thread = threading.Thread(
+            target=self._run_event_loop, name="logeion-client", daemon=True
+        )
         self.logs: LogRelay = LogRelay()
         # At the interpreter's exit no thread can be started, so the thread that waits for the loop runs these jobs.
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
@@ -162,7 +164,7 @@ class Background:
         raise not_picklable_error()
 
     def on_interpreter_exit(self) -> None:
-        """Makes ``run`` do the work of ``run_in_thread`` in the calling thread, while that thread waits."""
+        """Makes ``run_and_wait`` do the work of ``run_in_thread`` in the calling thread, while that thread waits."""
         self._last_thread = threading.get_ident()
         self._jobs = queue.SimpleQueue()
 
@@ -193,9 +195,9 @@ class Background:
         _close_clients_at_exit()
         self.loop.call_soon_threadsafe(self.loop.stop)
 
-    def _run(self) -> None:
+    def _run_event_loop(self) -> None:
         if greenlets.is_gevent_patched():
-            greenlets.keep_loop_private()
+            greenlets.isolate_loop_in_greenlet()
         while True:
             try:
                 self.loop.run_forever()
@@ -206,7 +208,7 @@ class Background:
             ):  # such an error ends asyncio's loop, and all clients of the process would wait for ever
                 log.exception("a callback tried to exit the program on the client's own thread, which continues")
 
-    def run(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+    def run_and_wait(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         """Runs ``work`` on the loop and waits for its result. If the wait is interrupted, ``work`` is cancelled.
 
         Raises what ``work`` raises, TimeoutError, and what ``check_may_wait`` raises.
@@ -240,13 +242,13 @@ class Background:
             if not call.done:
                 call.cancel()
 
-    def run_close(self, work: Coroutine[Any, Any, object], timeout_s: float | None = None) -> None:
+    def run_close_unless_forked(self, work: Coroutine[Any, Any, object], timeout_s: float | None = None) -> None:
         """Runs ``work``, which closes a client, and waits. Does nothing in a forked child: the parent owns it."""
         if self.is_in_forked_child:
             work.close()
             warn_close_after_fork()
         else:
-            self.run(work, timeout_s)
+            self.run_and_wait(work, timeout_s)
 
 
 _lock = threading.Lock()
@@ -294,9 +296,9 @@ def start_own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
     loop = get_background_loop()
     cluster = build_standalone_cluster(settings)
     try:
-        loop.run(cluster.start())
+        loop.run_and_wait(cluster.start())
     except BaseException:
-        loop.run(cluster.close())
+        loop.run_and_wait(cluster.close())
         raise
     return loop, cluster
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from .. import crashes
 from ..aio.connecting import build_cluster
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
 from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, QueueSettings, validate_settings
@@ -28,7 +28,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-@checks_arguments
+@with_argument_checks
 class Client:
     """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
 
@@ -64,9 +64,9 @@ class Client:
         self._made: weakref.WeakSet[Producer | Consumer[Any, Any] | Queue[Any, Any]] = weakref.WeakSet()
         self._closed = False
         try:
-            self._background.run(self._cluster.start())
+            self._background.run_and_wait(self._cluster.start())
         except BaseException:
-            self._background.run(self._cluster.close())
+            self._background.run_and_wait(self._cluster.close())
             raise
         self.admin: Admin = Admin(self._cluster, self._background)
         """The admin client on this connection."""
@@ -216,7 +216,7 @@ class Client:
 
         warn_if_not_milliseconds(since=since, until=until)
         return TopicScan(
-            self._cluster, self._background.run, topic, since=since, until=until, on_decode_error=on_decode_error,
+            self._cluster, self._background.run_and_wait, topic, since=since, until=until, on_decode_error=on_decode_error,
             subjects=subjects, text=text, wait=wait, allow_gaps=allow_gaps,
         )  # fmt: skip
 
@@ -230,7 +230,7 @@ class Client:
         self._closed = True
         # Every producer and consumer is closed even if closing another one raises (in a rebalance callback, say).
         with contextlib.ExitStack() as ends:
-            ends.callback(lambda: self._background.run_close(self._cluster.close()))
+            ends.callback(lambda: self._background.run_close_unless_forked(self._cluster.close()))
             for client in list(self._made):
                 if isinstance(client, Producer):
                     ends.callback(client.leave, kind)
@@ -238,7 +238,7 @@ class Client:
                     ends.callback(client.close)
 
 
-@checks_arguments
+@with_argument_checks
 def connect(
     bootstrap: str | Sequence[str] | None = None,
     *,

@@ -12,12 +12,12 @@ from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, check_callbacks, to_topic_objects
-from ..arguments import checks_arguments, coerce_argument
+from ..arguments import coerce_argument, with_argument_checks
 from ..consumer.forgotten import Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
-from ..consumer.tasks import await_shielded, start_task
+from ..consumer.tasks import await_shielded, start_unlogged_task
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..settings import StandaloneConsumerSettings, validate_settings
@@ -49,7 +49,7 @@ class Batch(list[Record[K, V]]):
 
         Later batches are left out. Does nothing without a group, or if a later batch is committed already.
         """
-        self._consumer._background.run(self._consumer.subscriber.commit_to(self._ends))
+        self._consumer._background.run_and_wait(self._consumer.subscriber.commit_to(self._ends))
 
 
 class Consumer(Generic[K, V]):
@@ -135,7 +135,7 @@ class Consumer(Generic[K, V]):
         try:
             self._initialize(cluster, loop, topics, (on_assigned, on_revoked, on_lost), taken)
         except BaseException:
-            loop.run(cluster.close())
+            loop.run_and_wait(cluster.close())
             raise
         self._own_cluster = cluster
 
@@ -170,7 +170,7 @@ class Consumer(Generic[K, V]):
                 cluster, to_topic_objects(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
             )
 
-        self._core: Subscriber[K, V] = background.run(create_subscriber())
+        self._core: Subscriber[K, V] = background.run_and_wait(create_subscriber())
         self._background = background
         self._own_cluster = None
         self._watched_group = settings.get("group_id") if instance.name() else None
@@ -193,7 +193,7 @@ class Consumer(Generic[K, V]):
 
     def __enter__(self) -> Consumer[K, V]:
         self._mark_started()
-        self._background.run(self._core.__aenter__())
+        self._background.run_and_wait(self._core.__aenter__())
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
@@ -201,7 +201,7 @@ class Consumer(Generic[K, V]):
         self.close()
 
     def _before_read(self) -> None:
-        self._spans.end()
+        self._spans.end_span()
         crashes.register_reader(self._watched_group)
         self._mark_started()
 
@@ -219,15 +219,17 @@ class Consumer(Generic[K, V]):
                 while True:
                     records = self._core.fetched()
                     yield from (
-                        records if telemetry.tracer is None else self._spans.iter_in_spans(records, self._spans.begin)
+                        records
+                        if telemetry.tracer is None
+                        else self._spans.iter_in_spans(records, self._spans.begin_record_span)
                     )
-                    self._background.run(self._core.fill())
+                    self._background.run_and_wait(self._core.fill())
                     if self._core.at_end:
                         return
         finally:
             del self  # a notebook keeps the traceback of an interrupt, and with it this frame
 
-    @checks_arguments
+    @with_argument_checks
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> Iterator[Batch[K, V]]:
         """Iterates over batches of up to ``max_records`` records (default: ``max_poll_records``).
 
@@ -237,9 +239,11 @@ class Consumer(Generic[K, V]):
         try:
             with self._core.closing:
                 self._before_read()
-                core, run = self._core, self._background.run
+                core, run = self._core, self._background.run_and_wait
                 while batch := core.full_batch(max_records) or run(core.next_batch(max_records, max_wait)):
-                    yield from self._spans.iter_in_spans([Batch(batch, self, batch._ends)], self._spans.begin_batch)
+                    yield from self._spans.iter_in_spans(
+                        [Batch(batch, self, batch._ends)], self._spans.begin_batch_span
+                    )
         finally:
             del self  # a notebook keeps the traceback of an interrupt, and with it this frame
 
@@ -252,7 +256,9 @@ class Consumer(Generic[K, V]):
         The call returns in time, also during an outage or a callback. There is one exception: without a group and
         without ``with``, the first ``poll`` may take a second to find where "latest" is.
         """
-        if type(timeout) is not float and type(timeout) is not int:  # ``checks_arguments`` is too slow for each record
+        if (
+            type(timeout) is not float and type(timeout) is not int
+        ):  # ``with_argument_checks`` is too slow for each record
             timeout = coerce_argument("poll(): timeout", timeout, float | None)
         if not self._polls_directly or telemetry.tracer is not None or self._core.closing.begun:
             self._core.closing.raise_if_closing()
@@ -265,13 +271,13 @@ class Consumer(Generic[K, V]):
         until = None if timeout is None else clock.now() + timeout
         while record is None:
             with self._core.closing:
-                self._background.run(self._core.fill(None if until is None else until - clock.now()))
+                self._background.run_and_wait(self._core.fill(None if until is None else until - clock.now()))
             # What has arrived may not be a record to hand out yet: its schema may have to be fetched first.
             record = self._core.take()
             if (until is not None and clock.now() >= until) or self._core.closing.begun or self._core.at_end:
                 break
         if record is not None:
-            self._spans.begin(record)
+            self._spans.begin_record_span(record)
         return record
 
     @property
@@ -301,7 +307,7 @@ class Consumer(Generic[K, V]):
         With ``isolation_level="read_committed"`` a partition ends where its first open transaction begins. Raises
         KafkaError: UnknownTopicOrPartitionError for a topic that does not exist.
         """
-        return self._background.run(self._core.end_offsets(*partitions))
+        return self._background.run_and_wait(self._core.end_offsets(*partitions))
 
     def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
@@ -309,18 +315,18 @@ class Consumer(Generic[K, V]):
         In a rebalance callback, and once ``close`` has begun, it commits only the finished records. Raises KafkaError
         if the coordinator refuses the commit, and ClosedError after ``close``.
         """
-        self._background.run(self._core.commit())
+        self._background.run_and_wait(self._core.commit())
 
     def committed(self) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty without a group."""
-        return self._background.run(self._core.committed())
+        return self._background.run_and_wait(self._core.committed())
 
     def seek(self, tp: TopicPartition, offset: int) -> None:
         """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned.
 
         While the consumer waits for an assignment, the seek applies if that assignment has the partition.
         """
-        self._background.run(self._core.seek(tp, offset))
+        self._background.run_and_wait(self._core.seek(tp, offset))
 
     def seek_to_time(self, timestamp_ms: int) -> None:
         """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end.
@@ -329,11 +335,11 @@ class Consumer(Generic[K, V]):
 
         Partitions that come in a later rebalance begin at their committed offsets.
         """
-        self._background.run(self._core.seek_to_time(timestamp_ms))
+        self._background.run_and_wait(self._core.seek_to_time(timestamp_ms))
 
     def seek_to_beginning(self) -> None:
         """Continues each assigned partition at its first record; see ``seek_to_time``."""
-        self._background.run(self._core.seek_to_beginning())
+        self._background.run_and_wait(self._core.seek_to_beginning())
 
     def pause(self, *partitions: TopicPartition) -> None:
         """Stops reading these partitions until ``resume``, or until they go to another member.
@@ -343,11 +349,11 @@ class Consumer(Generic[K, V]):
 
         Keep polling during a pause, or the consumer leaves its group.
         """
-        self._background.run(self._core.pause(*partitions))
+        self._background.run_and_wait(self._core.pause(*partitions))
 
     def resume(self, *partitions: TopicPartition) -> None:
         """Continues reading these paused partitions (default: all). Raises KeyError as ``pause`` does."""
-        self._background.run(self._core.resume(*partitions))
+        self._background.run_and_wait(self._core.resume(*partitions))
 
     def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading.
@@ -361,14 +367,14 @@ class Consumer(Generic[K, V]):
         self._close(CLOSE_S + self._callbacks_s)
 
     def _close(self, limit_s: float) -> None:
-        self._spans.end()
+        self._spans.end_span()
         if self._closed or (self._core.closing.begun and self._core.in_callback):
             return
         unregister_client(self.stand_in)
         if self._finalizer is not None:
             self._finalizer.cancel()
         try:
-            self._background.run_close(self._close_core_and_cluster(), limit_s)
+            self._background.run_close_unless_forked(self._close_core_and_cluster(), limit_s)
         except TimeoutError:
             log.warning("a consumer is not closed yet after %g s", limit_s)
         finally:
@@ -382,7 +388,7 @@ class Consumer(Generic[K, V]):
                 await self._own_cluster.close()
 
     async def _close_after_gc(self) -> None:
-        self._spans.end()
+        self._spans.end_span()
         try:
             await self._close_core_and_cluster()
         finally:
@@ -411,7 +417,7 @@ def wrap_rebalance_callback(callback: Callback | None, loop: Background) -> Any:
 
     async def call_in_thread(partitions: list[TopicPartition]) -> None:
         context = contextvars.copy_context()
-        thread = start_task(loop.run_in_thread(lambda: context.run(callback, partitions)))
+        thread = start_unlogged_task(loop.run_in_thread(lambda: context.run(callback, partitions)))
         try:
             result = await await_shielded(thread)
         except asyncio.CancelledError:

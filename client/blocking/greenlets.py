@@ -34,7 +34,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
     return asyncio.SelectorEventLoop(Selector())
 
 
-def keep_loop_private() -> None:
+def isolate_loop_in_greenlet() -> None:
     """Gives the calling greenlet a running loop of its own, which no other greenlet sees."""
     greenlet = sys.modules["greenlet"]
     own, earlier = greenlet.getcurrent(), greenlet.gettrace()

@@ -45,7 +45,7 @@ class LogRelay:
         if len(self._waiting) >= WAITING_MAX:
             self._dropped += 1
             return
-        self._waiting.append(partial(contextvars.copy_context().run, _handle, record))
+        self._waiting.append(partial(contextvars.copy_context().run, _call_log_handlers, record))
         self._ensure_thread()
 
     def wait_until_handled(self, limit_s: float | None = None) -> None:
@@ -83,13 +83,13 @@ class LogRelay:
                 if dropped := self._dropped:
                     self._dropped -= dropped
                     text = f"{dropped} log records of the client were dropped: the log's handlers are too slow"
-                    _handle(logging.LogRecord(LOGGERS[0], logging.WARNING, __file__, 0, text, (), None))
+                    _call_log_handlers(logging.LogRecord(LOGGERS[0], logging.WARNING, __file__, 0, text, (), None))
             finally:
                 self._handling, self._slow = None, False
                 self._busy.release()
 
 
-def _handle(record: logging.LogRecord) -> None:
+def _call_log_handlers(record: logging.LogRecord) -> None:
     try:
         logging.getLogger(record.name).handle(record)
     except Exception:  # from the program's handler

@@ -18,12 +18,12 @@ from logeion.wire.errors import LogeionError
 
 from .. import telemetry
 from ..aio.subscriber import transaction_source_for
-from ..arguments import checks_arguments, coerce_argument
+from ..arguments import coerce_argument, with_argument_checks
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..forks import register_for_fork, used_after_fork_error, warn_close_after_fork
 from ..net.cluster import Cluster
 from ..producer.batches import Failure, OutgoingBatch
-from ..producer.deliveries import RecordMetadata, end_span, record_metadata
+from ..producer.deliveries import RecordMetadata, build_record_metadata, end_span
 from ..producer.producer import Headers, format_unsent_records
 from ..producer.producer import Producer as Core
 from ..producer.record_bytes import (
@@ -120,7 +120,7 @@ class SendFuture(msgspec.Struct, eq=False):
         if error is not None:
             raise error
         assert self._batch is not None
-        return record_metadata(self._batch, self._index, self._timestamp_ms)
+        return build_record_metadata(self._batch, self._index, self._timestamp_ms)
 
     get = result
 
@@ -253,7 +253,7 @@ class Producer:
         try:
             self._initialize(cluster, loop, taken)
         except BaseException:
-            loop.run(cluster.close())
+            loop.run_and_wait(cluster.close())
             raise
         self._own_cluster = cluster
 
@@ -271,7 +271,7 @@ class Producer:
         buffer = taken.get("buffer_memory", 32 * 1024 * 1024)
         self._stage_limit = min(STAGE_BYTES, max(buffer // 4, 1))
         taken["buffer_memory"] = max(buffer - self._stage_limit, 1)
-        self._core = background.run(_start_core_producer(cluster, taken))
+        self._core = background.run_and_wait(_start_core_producer(cluster, taken))
         self._plain = self._core.plain
         self._transaction = self._core.transaction_state
         self._ending = 0  # the number of the last transaction whose commit or abort has begun
@@ -382,7 +382,7 @@ class Producer:
             try:
                 name, data, key_data = self._core.encoded(topic, value, key)
             except UnregisteredError:
-                self.background.run(self._core.prepare(topic))
+                self.background.run_and_wait(self._core.prepare(topic))
                 name, data, key_data = self._core.encoded(topic, value, key)
         headers = validate_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
@@ -394,12 +394,12 @@ class Producer:
             if name not in self._topics:
                 if self._closed:
                     raise ClosedError("the producer was closed")
-                self.background.run(self._core.prepare(name))
+                self.background.run_and_wait(self._core.prepare(name))
                 self._topics.add(name)
             if partition is not None:
                 partition = partition if type(partition) is int else validate_partition(partition)
                 if self._core.lacks(name, partition) and threading.current_thread() is not self.background.thread:
-                    self.background.run(self._core.look_up(name, partition))
+                    self.background.run_and_wait(self._core.look_up(name, partition))
             if headers:
                 size = record_size_upper_bound(key_data, data, headers)
             else:
@@ -436,7 +436,7 @@ class Producer:
             self._wake_pending = pending
 
     def _wait_for_stage_space(self, size: int) -> None:
-        self.background.loop.call_soon_threadsafe(self._drain_stage)
+        self.background.loop.call_soon_threadsafe(self._drain_staged_records)
         limit = self._core.max_block_s
         if threading.current_thread() is self.background.thread:
             limit = 0.0  # a callback sends: the loop cannot wait for itself
@@ -453,7 +453,7 @@ class Producer:
         if self._closed:
             raise ClosedError("the producer was closed")
 
-    @checks_arguments
+    @with_argument_checks
     def flush(self, timeout: float | None = None) -> None:
         """Waits until every record sent before is acknowledged or has failed.
 
@@ -461,13 +461,13 @@ class Producer:
         error that the program has not looked at.
         """
         self._wait_for_acks(timeout)
-        self._core.failures.raise_unseen()
+        self._core.failures.raise_unseen_error()
 
     def _wait_for_acks(self, timeout: float | None) -> None:
         with self._lock:
             mark = self._staged
         try:
-            self.background.run(self._flush(mark), timeout)
+            self.background.run_and_wait(self._flush(mark), timeout)
         except TimeoutError:
             left = f"{self._unacknowledged_count()} records are not acknowledged"
             raise TimeoutError(f"not flushed within {timeout or 0:g} s: {left}") from None
@@ -488,7 +488,7 @@ class Producer:
             yield
             self.commit_transaction()
         except BaseException as error:
-            self.background.run(self._abort(error))
+            self.background.run_and_wait(self._abort_transaction(error))
             raise
 
     def init_transactions(self) -> None:
@@ -496,20 +496,20 @@ class Producer:
 
         The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
         """
-        self.background.run(self._core.transactions.init_transactions())
+        self.background.run_and_wait(self._core.transactions.init_transactions())
 
     def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
         for consumer in consumers:
             if not isinstance(consumer, Consumer):
                 raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
-        self.background.run(
+        self.background.run_and_wait(
             self._core.transactions.begin(
                 [transaction_source_for(consumer.subscriber, consumer) for consumer in consumers]
             )
         )
 
-    @checks_arguments
+    @with_argument_checks
     def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
 
@@ -518,17 +518,17 @@ class Producer:
         A later ``transaction(consumer)`` in the same process keeps such an offset until the consumer reads or seeks in
         that partition.
         """
-        self.background.run(self._core.transactions.send_offsets(offsets, group))
+        self.background.run_and_wait(self._core.transactions.send_offsets(offsets, group))
 
     def commit_transaction(self) -> None:
         """Sends the remaining records and commits the transaction. Raises TransactionError."""
-        self.background.run(self._commit())
+        self.background.run_and_wait(self._commit_transaction())
 
     def abort_transaction(self) -> None:
         """Aborts the transaction, if one is open. Raises TransactionError."""
-        self.background.run(self._abort(None))
+        self.background.run_and_wait(self._abort_transaction(None))
 
-    @checks_arguments
+    @with_argument_checks
     def close(self, timeout: float | None = None) -> None:
         """Flushes for at most ``timeout`` seconds (None: no limit), then closes the producer.
 
@@ -552,9 +552,9 @@ class Producer:
                     self._wait_for_acks(timeout)
             finally:
                 unregister_client(self)
-                self.background.run(self._close_and_fail_unsent())
+                self.background.run_and_wait(self._close_and_fail_unsent())
                 if self._own_cluster is not None:
-                    self.background.run(self._own_cluster.close())
+                    self.background.run_and_wait(self._own_cluster.close())
         except BaseException:
             self._core.failures.log_now()
             raise
@@ -599,14 +599,14 @@ class Producer:
         if not self._awaited:
             self._attach_callbacks()
             if self._stage:
-                self._stage_timer = self.background.loop.call_later(STAGE_S, self._drain_stage)
+                self._stage_timer = self.background.loop.call_later(STAGE_S, self._drain_staged_records)
             return
         if self._stage_timer is not None:
             self._stage_timer.cancel()
         awaited = [self._awaited.popleft() for _ in range(len(self._awaited))]
         self._move_staged_to_core()  # also if the drainer is about to run: these records need their batches now
         if self._stage:
-            self._drain_stage()
+            self._drain_staged_records()
         for future, wake in awaited:
             future.attach(wake)
             if future._batch is not None and self._core.on_wait is not None:
@@ -626,7 +626,7 @@ class Producer:
                 if callback.for_errors or future._batch is None:
                     outcome: object = future.peek()
                 else:
-                    outcome = record_metadata(future._batch, future._index, future._timestamp_ms)
+                    outcome = build_record_metadata(future._batch, future._index, future._timestamp_ms)
                 if callback.args:
                     context.run(callback.function, *callback.args, outcome)
                 else:
@@ -634,7 +634,7 @@ class Producer:
             except BaseException:  # it must not cost other records their callbacks
                 log.exception("a callback for a record raised an exception")
 
-    def _drain_stage(self) -> None:
+    def _drain_staged_records(self) -> None:
         if self._drainer is None:
             self._move_staged_to_core()
             if self._stage:
@@ -659,7 +659,7 @@ class Producer:
                 SystemExit,
                 KeyboardInterrupt,
             ) as error:  # from the program's own partitioner: it fails this record only
-                telemetry.SENT.add(1, topic, telemetry.error_type(error))
+                telemetry.SENT.add(1, topic, telemetry.error_type_label(error))
                 if self._transaction is not None:
                     self._core.transactions.fail_transaction(error)
                 future.refused(self._core.failures.add(topic, error, 1))
@@ -686,7 +686,7 @@ class Producer:
 
     async def _flush(self, mark: int) -> None:
         while True:
-            self._drain_stage()
+            self._drain_staged_records()
             given = self._given
             await self._core.settle()
             if given >= mark:
@@ -698,14 +698,14 @@ class Producer:
         with self._lock:
             self._ending = self._core.transactions.state.number
 
-    async def _commit(self) -> None:
+    async def _commit_transaction(self) -> None:
         self._seal_transaction()
-        self._drain_stage()
+        self._drain_staged_records()
         if self._stage:
             await self._flush(self._staged)
         await self._core.transactions.commit()
 
-    async def _abort(self, error: BaseException | None) -> None:
+    async def _abort_transaction(self, error: BaseException | None) -> None:
         transactions = self._core.transactions
         self._seal_transaction()
         if self._stage:

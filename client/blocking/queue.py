@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 
 from .. import crashes
 from ..aio.queue import Queue as Core
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..net.cluster import Cluster
 from ..queues.django_connections import close_broken_connections
 from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt
@@ -48,15 +48,15 @@ class Queue(Generic[K, V]):
         """Use ``Client.queue``. ``settings`` are already validated. Raises ConfigError."""
 
         async def create_core_queue() -> Core[K, V]:
-            return Core(cluster, topics, group, settings, run=background.run)
+            return Core(cluster, topics, group, settings, run=background.run_and_wait)
 
-        self._core = background.run(create_core_queue())
+        self._core = background.run_and_wait(create_core_queue())
         self._background, self._group = background, group
         self._stopped = False  # the core learns of it later, in the loop
         register_open_client(self)
 
     def __enter__(self) -> Queue[K, V]:
-        self._background.run(self._core.__aenter__())
+        self._background.run_and_wait(self._core.__aenter__())
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
@@ -67,9 +67,9 @@ class Queue(Generic[K, V]):
         job = self.poll(None)
         while job is not None:
             yield job
-            job = self._take_in_burst() or self._background.run(self._next_job())
+            job = self._take_job_in_burst() or self._background.run_and_wait(self._next_job())
 
-    def _take_in_burst(self) -> Job[K, V] | None:
+    def _take_job_in_burst(self) -> Job[K, V] | None:
         return None if self._stopped else self._core.take_in_burst()
 
     async def _next_job(self) -> Job[K, V] | None:
@@ -84,11 +84,13 @@ class Queue(Generic[K, V]):
         check_handler(handler, may_await=False)
         crashes.register_reader(self._group)
         self.__enter__()
-        while (job := self._take_in_burst() or self._background.run(self._core.next_readable())) is not None:
+        while (
+            job := self._take_job_in_burst() or self._background.run_and_wait(self._core.next_readable())
+        ) is not None:
             with guard_job_attempt(self._group, job, close_broken_connections):
                 check_handler_result(handler(job))
 
-    @checks_arguments
+    @with_argument_checks
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
         """The next job; None after ``timeout`` seconds (None: no limit), or once the queue is stopped.
 
@@ -96,7 +98,7 @@ class Queue(Generic[K, V]):
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
         crashes.register_reader(self._group)
-        return self._take_in_burst() or self._background.run(self._core.poll(timeout))
+        return self._take_job_in_burst() or self._background.run_and_wait(self._core.poll(timeout))
 
     def stop(self) -> None:
         """Ends the loops over this queue. Running jobs keep their locks, and can still be ended.
@@ -111,7 +113,7 @@ class Queue(Generic[K, V]):
         self._stopped = True
         unregister_client(self)
         try:
-            self._background.run_close(self._core.close(), CLOSE_S)
+            self._background.run_close_unless_forked(self._core.close(), CLOSE_S)
         except TimeoutError:
             log.warning("a queue is not closed yet after %g s", CLOSE_S)
 

@@ -65,11 +65,11 @@ class SchemaCodec(ABC):
         """A function from what follows the id of the writer's schema to an object. Both raise ValueError."""
 
     @abstractmethod
-    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
         """How to write in a subject's schema of the same format. Raises ValueError if the type does not fit it."""
 
 
-def schema_codec(kind: Any, codec: str) -> SchemaCodec:
+def create_schema_codec(kind: Any, codec: str) -> SchemaCodec:
     """The codec of this name for this type. Raises ConfigError."""
     # None is written as a tombstone, so it is no part of the schema.
     allows_none = get_origin(kind) in (Union, UnionType) and NoneType in get_args(kind)
@@ -87,10 +87,10 @@ def schema_codec(kind: Any, codec: str) -> SchemaCodec:
 
 def parse_registry_schema(source: SchemaDefinition, known: dict[int, Schema] | None = None) -> Schema:
     """A schema that a registry holds, parsed. ``known`` has the imports that are parsed already. Raises SchemaError."""
-    from logeion.schemas import parse
+    from logeion.schemas import parse_schema
 
     known = {} if known is None else known
     if id(source) not in known:
         references = {name: parse_registry_schema(imported, known) for name, imported in source.imports}
-        known[id(source)] = parse(source.format, source.text, references, stored=True)
+        known[id(source)] = parse_schema(source.format, source.text, references, stored=True)
     return known[id(source)]

@@ -13,11 +13,11 @@ from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, SchemaDefinition, parse_registry_schema
 from .avro_reader import build_decoder
-from .avro_rewriter import build_rewriter
-from .avro_schema import schema_of
+from .avro_rewriter import build_payload_converter
+from .avro_schema import build_avro_schema
 from .avro_writer import build_encoder
 from .plain import Writer
-from .shapes import shape_of
+from .shapes import avro_shape_of_type
 
 
 class AvroCodec(SchemaCodec):
@@ -27,8 +27,8 @@ class AvroCodec(SchemaCodec):
 
     def __init__(self, kind: Any) -> None:
         """Raises ConfigError."""
-        self._shape = shape_of(kind)
-        schema = schema_of(self._shape)
+        self._shape = avro_shape_of_type(kind)
+        schema = build_avro_schema(self._shape)
         if schema == "bytes":  # Confluent's serializers write this one schema in another way than Avro does
             raise ConfigError("bytes need no schema: declare the key or value as plain bytes")
         if isinstance(schema, dict) and schema["type"] == "bytes":
@@ -52,11 +52,13 @@ class AvroCodec(SchemaCodec):
         schema = parse_registry_schema(writer)
         assert isinstance(schema, AvroSchema)
         decode = build_decoder(schema.root, self._shape)
-        return (lambda payload: decode(schema.with_length_prefix(payload))) if schema.is_single_decimal else decode
+        return (lambda payload: decode(schema.with_length_prefix(payload))) if schema.is_top_level_decimal else decode
 
-    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
         schema = parse_registry_schema(subject)
         assert isinstance(schema, AvroSchema)
         return Rewriter(
-            None if schema.text == parse_registry_schema(self.source).text else build_rewriter(self._shape, schema.root)
+            None
+            if schema.text == parse_registry_schema(self.source).text
+            else build_payload_converter(self._shape, schema.root)
         )

@@ -14,11 +14,11 @@ from uuid import UUID
 from logeion.schemas.avro.binary import (
     READERS,
     Read,
-    block_reader,
+    make_block_reader,
     read_doubles,
     read_fixed,
-    read_index,
     read_string,
+    read_union_or_enum_index,
     read_whole_payload,
 )
 from logeion.schemas.avro.logical import TO_TIME, Convert, bytes_to_decimal
@@ -92,7 +92,7 @@ def index_dispatch_reader(readers: list[Read], what: str) -> Read:
     """Reads the index of a branch or symbol, and continues with the reader at that index."""
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
-        index, at = read_index(len(readers), what, data, at)
+        index, at = read_union_or_enum_index(len(readers), what, data, at)
         return readers[index](data, at)
 
     return read
@@ -108,7 +108,7 @@ def array_reader(read_item: Read) -> Read:
             at = end
         return at
 
-    return block_reader(read_doubles if read_item is READERS["double"] else read_items)
+    return make_block_reader(read_doubles if read_item is READERS["double"] else read_items)
 
 
 def _map_reader(read_item: Read) -> Read:
@@ -205,7 +205,7 @@ class Readers:
         given = written.properties.get("logicalType", written.kind)
         return failing_reader(f"the writer's {given} cannot be read as {wanted}")
 
-    def branch_for(self, written: Type, shape: Shape) -> Branch | None:
+    def find_matching_branch(self, written: Type, shape: Shape) -> Branch | None:
         """The branch as which ``build_reader`` reads a type that is no union."""
         branches = shape.branches if isinstance(shape, Choice) else [shape]
         closest = sorted(branches, key=lambda branch: _union_branch_sort_key(written, branch))

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
-from logeion.schemas.avro.binary import READERS, Read, encode_block, encode_primitive
+from logeion.schemas.avro.binary import READERS, Read, encode_array_or_map, encode_primitive
 from logeion.schemas.avro.logical import DECIMAL_BYTES_MAX, Convert, bytes_to_decimal, decimal_to_bytes
 from logeion.schemas.avro.types import Type
 from logeion.schemas.avro.writing import Writer
@@ -25,17 +25,17 @@ _FROM_MICROSECONDS: dict[str, Convert] = {
 }
 
 
-def build_rewriter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
+def build_payload_converter(shape: Shape, theirs: Type) -> Callable[[bytes], bytes]:
     """Raises ValueError if no value of the shape fits. The function raises it for a value that does not."""
-    read = _Rewriters().build_rewriter(shape, theirs)
+    read = _Rewriters().build_type_converter(shape, theirs)
 
-    def rewrite(payload: bytes) -> bytes:
+    def convert_payload(payload: bytes) -> bytes:
         try:
             return bytes(read(payload, 0)[0])
         except RecursionError:
             raise ValueError("the object is nested too deeply") from None
 
-    return rewrite
+    return convert_payload
 
 
 def _first_fit_rewriter(tries: list[tuple[bytes, Read]]) -> Read:
@@ -92,13 +92,13 @@ class _Rewriters:
         self._records: dict[tuple[Record, Type], Read] = {}
         self._misfits: dict[tuple[Record, Type], str] = {}
 
-    def build_rewriter(self, shape: Shape, theirs: Type) -> Read:
+    def build_type_converter(self, shape: Shape, theirs: Type) -> Read:
         if not isinstance(shape, Choice):
-            return self._branch_rewriter(shape, shape, theirs)
+            return self._union_branch_converter(shape, shape, theirs)
         parts, reasons = [], []
         for branch in shape.branches:
             try:
-                parts.append(self._branch_rewriter(branch, shape, theirs))
+                parts.append(self._union_branch_converter(branch, shape, theirs))
             except ValueError as cause:
                 parts.append(failing_reader(str(cause)))
                 reasons += [] if branch.avro == "null" else [str(cause)]
@@ -106,10 +106,10 @@ class _Rewriters:
             raise ValueError(reasons[0])
         return index_dispatch_reader(parts, "branch")
 
-    def _branch_rewriter(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
+    def _union_branch_converter(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
         is_union = theirs.kind == "union"
         offered = theirs.inner if is_union else [theirs]
-        fitting = [each for each in offered if self._readers.branch_for(each, whole) is branch]
+        fitting = [each for each in offered if self._readers.find_matching_branch(each, whole) is branch]
         fitting = [each for each in fitting if each.name == branch.avro] or fitting
         if isinstance(branch, Record | Enum) and len(fitting) > 1:
             fitting = []  # the subject has this name in several namespaces
@@ -133,10 +133,13 @@ class _Rewriters:
             case Enum():
                 return _reencoding_reader(converting_reader(READERS["int"], list(shape.members).__getitem__), theirs)
             case Array():
-                return converting_reader(array_reader(self.build_rewriter(shape.item, theirs.inner[0])), encode_block)
+                return converting_reader(
+                    array_reader(self.build_type_converter(shape.item, theirs.inner[0])), encode_array_or_map
+                )
             case Map():
                 return converting_reader(
-                    array_reader(_map_entry_rewriter(self.build_rewriter(shape.item, theirs.inner[0]))), encode_block
+                    array_reader(_map_entry_rewriter(self.build_type_converter(shape.item, theirs.inner[0]))),
+                    encode_array_or_map,
                 )
             case Record():
                 if (shape, theirs) not in self._records:
@@ -170,19 +173,19 @@ class _Rewriters:
             if name is None or name in fields:
                 raise ValueError(f"{place}: the subject has no field {field.name}")
             try:
-                fields[name] = place, self.build_rewriter(field.shape, theirs.fields[name].type)
+                fields[name] = place, self.build_type_converter(field.shape, theirs.fields[name].type)
             except ValueError as cause:
                 raise ValueError(f"{place}: {cause}") from None
         for name, lacking in theirs.fields.items():
             if name not in fields:
                 if "default" not in lacking.properties:
                     raise ValueError(f"{shape.kind.__name__} lacks the subject's field {name}, which has no default")
-                defaults[name] = Writer().write(lacking.type, lacking.properties["default"], plain=True)
+                defaults[name] = Writer().encode_value(lacking.type, lacking.properties["default"], plain=True)
 
 
 def _reencoding_reader(read: Read, theirs: Type) -> Read:
     """Writes the plain value that ``read`` gives. Without its logical type, the writer takes a value as it is."""
-    return converting_reader(read, partial(Writer().write, replace(theirs, properties={})))
+    return converting_reader(read, partial(Writer().encode_value, replace(theirs, properties={})))
 
 
 def _map_entry_rewriter(rewrite: Read) -> Read:

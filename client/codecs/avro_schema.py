@@ -15,7 +15,7 @@ class _UnsayableError(Exception):
     """A default that an Avro schema cannot hold."""
 
 
-def schema_of(shape: Shape, defined: set[str] | None = None) -> Any:
+def build_avro_schema(shape: Shape, defined: set[str] | None = None) -> Any:
     """The schema. ``defined`` has the names that need no second definition. Raises ConfigError for a wrong default."""
     defined = set() if defined is None else defined
     if isinstance(shape, Enum | Record):
@@ -30,11 +30,11 @@ def schema_of(shape: Shape, defined: set[str] | None = None) -> Any:
             default = {} if shape.default is None else {"default": shape.default}
             return {"type": "enum", **_name_and_namespace(shape.avro), "symbols": list(shape.members), **default}
         case Array():
-            return {"type": "array", "items": schema_of(shape.item, defined)}
+            return {"type": "array", "items": build_avro_schema(shape.item, defined)}
         case Map():
-            return {"type": "map", "values": schema_of(shape.item, defined)}
+            return {"type": "map", "values": build_avro_schema(shape.item, defined)}
         case Choice():
-            return [schema_of(branch, defined) for branch in shape.branches]
+            return [build_avro_schema(branch, defined) for branch in shape.branches]
         case Record():
             fields = [_field_schema(shape, field, defined) for field in shape.fields]
             return {"type": "record", **_name_and_namespace(shape.avro), "fields": fields}
@@ -46,7 +46,7 @@ def _name_and_namespace(full_name: str) -> dict[str, str]:
 
 
 def _field_schema(record: Record, field: Field, defined: set[str]) -> dict[str, Any]:
-    schema = {"name": field.name, "type": schema_of(field.shape, defined)}
+    schema = {"name": field.name, "type": build_avro_schema(field.shape, defined)}
     if field.default is not NO_DEFAULT:
         try:
             build_encoder(field.shape)(field.default)

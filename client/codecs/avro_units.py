@@ -14,7 +14,7 @@ from . import SchemaDefinition, parse_registry_schema
 _FAMILIES = {"int": "number", "long": "number", "float": "number", "double": "number", "string": "bytes"}
 
 
-def changed_units(old: SchemaDefinition, new: SchemaDefinition) -> list[str]:
+def describe_unit_changes(old: SchemaDefinition, new: SchemaDefinition) -> list[str]:
     """One phrase for each such field. Raises SchemaError."""
     before, after = parse_registry_schema(old), parse_registry_schema(new)
     assert isinstance(before, AvroSchema) and isinstance(after, AvroSchema)

@@ -10,8 +10,8 @@ from typing import Any
 from logeion.schemas.avro.binary import (
     WRITERS,
     Write,
+    try_write_doubles,
     write_double,
-    write_doubles,
     write_long,
     write_string,
     wrong_type_error,
@@ -98,7 +98,7 @@ def _array_writer(write_item: Write) -> Write:
             raise wrong_type_error("a list", items)
         if items:
             write_long(out, len(items))
-            if write_item is not write_double or not write_doubles(out, items):
+            if write_item is not write_double or not try_write_doubles(out, items):
                 for item in items:
                     write_item(out, item)
         out.append(0)

@@ -64,7 +64,7 @@ def build_round_trip_encoder(kind: Any, coding: Coding, *, converts: bool) -> En
     )
 
 
-def check_unions(kind: Any) -> None:
+def reject_crashing_unions(kind: Any) -> None:
     """Raises ConfigError for a union that crashes the process once msgspec 0.23 has made a decoder for it."""
     hints = [kind]
     for hint in hints:

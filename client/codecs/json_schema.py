@@ -12,7 +12,7 @@ import msgspec
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, SchemaDefinition, parse_registry_schema
-from .exact import check_unions
+from .exact import reject_crashing_unions
 from .hints import contains_pydantic_model
 from .plain import Writer
 
@@ -37,7 +37,7 @@ class JsonSchemaCodec(SchemaCodec):
                 _check_aliases(schema, adapter.json_schema())
                 dump = partial(adapter.dump_json, by_alias=True, warnings=False)
             else:
-                check_unions(kind)
+                reject_crashing_unions(kind)
                 schema, self._decode = msgspec.json.schema(kind), msgspec.json.Decoder(kind).decode
                 dump = msgspec.json.Encoder().encode
         except (TypeError, NameError, RuntimeError) as cause:
@@ -57,11 +57,11 @@ class JsonSchemaCodec(SchemaCodec):
     def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         return self.decode
 
-    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
         schema = parse_registry_schema(subject)
 
         def validate_payload(payload: bytes) -> bytes:
-            schema.check(payload)
+            schema.validate_payload(payload)
             return payload
 
         return Rewriter(validate_payload)

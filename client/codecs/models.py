@@ -10,7 +10,7 @@ from .exact import Coding
 from .hints import is_pydantic_model, pydantic_supports_by_name
 
 
-def model_coding(kind: Any, *, is_key: bool) -> Coding:
+def build_pydantic_json_coders(kind: Any, *, is_key: bool) -> Coding:
     """For a model, or a union or collection with one. A reader takes each field by its alias, or else by its name.
 
     A key is always the model's default JSON, because its bytes choose its partition and its row.

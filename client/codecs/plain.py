@@ -138,13 +138,13 @@ class _Tests:
         self._left -= 1
         if self._left < 0 or len(self._open) > _DEPTH_MAX:
             return "False"
-        test = self._union_test(kinds, value)
-        bounds = [bound for note in notes for bound in self._constraint_tests(note, kinds, value)]
+        test = self._union_test_expression(kinds, value)
+        bounds = [bound for note in notes for bound in self._constraint_test_expressions(note, kinds, value)]
         if not bounds or "False" in bounds:
             return "False" if bounds else test
         return f"{test} and ({value} is None or {' and '.join(bounds)})"
 
-    def _union_test(self, kinds: list[Any], value: str) -> str:
+    def _union_test_expression(self, kinds: list[Any], value: str) -> str:
         if self._writer == "avro" and all(kind in (NoneType, bool, int, str) for kind in kinds):
             return "True"  # this writer refuses all else
         if not self._are_branches_distinct([kind for kind in kinds if kind is not NoneType]):
@@ -157,7 +157,7 @@ class _Tests:
             self._open.pop()
         return tests[0] if len(tests) == 1 else f"({' or '.join(tests)})"
 
-    def _constraint_tests(self, note: Any, kinds: list[Any], value: str) -> Iterator[str]:
+    def _constraint_test_expressions(self, note: Any, kinds: list[Any], value: str) -> Iterator[str]:
         """The tests for an argument of ``Annotated``."""
         if isinstance(note, msgspec.Meta):
             names = [] if self._writer == "avro" else [*_BOUNDS, "multiple_of", "pattern", "tz"]
@@ -209,7 +209,7 @@ class _Tests:
             kind = _COLLECTIONS[kind]
             parts = [self._all_items_test(value, "False" if is_unsure else item, is_list=kind is list)]
         else:
-            parts = self._field_tests(hint, kind, value)
+            parts = self._field_test_expressions(hint, kind, value)
         return " and ".join([f"type({value}) is {self._bind_name(kind)}", *parts])
 
     def _dict_entries_test(self, value: str, key: Any, item: Any) -> str:
@@ -239,7 +239,7 @@ class _Tests:
         self.functions.append(_LOOP.format(name=name, constants=constants, test=test))
         return f"{name}({value})"
 
-    def _field_tests(self, hint: Any, kind: Any, value: str) -> list[str]:
+    def _field_test_expressions(self, hint: Any, kind: Any, value: str) -> list[str]:
         if is_pydantic_model(kind):
             if self._writer not in ("pydantic", "avro") or not _is_plain_model(kind):
                 return ["False"]
@@ -249,7 +249,7 @@ class _Tests:
                 for name, inner in (field_type_hints(hint) or {}).items()
             ]
             return [f"not {value}.__pydantic_extra__", *tests]
-        if self._writer == "pydantic" or any(map(is_pydantic_model, self._open)) or not _is_plain_class(kind):
+        if self._writer == "pydantic" or any(map(is_pydantic_model, self._open)) or not _class_runs_no_user_code(kind):
             return ["False"]
         return [
             self.build_test_expression(inner, f"{value}.{name}")
@@ -259,7 +259,7 @@ class _Tests:
         ]
 
 
-def _is_plain_class(kind: Any) -> bool:
+def _class_runs_no_user_code(kind: Any) -> bool:
     """Whether no code of the user runs when an object is made from its fields."""
     if hasattr(kind, "__post_init__") or hasattr(kind, "__pydantic_decorators__"):
         return False

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from google.protobuf import descriptor_pb2, message
 
 from logeion.schemas.framing import Framed
-from logeion.schemas.protobuf.built_in import is_built_in
+from logeion.schemas.protobuf.built_in import is_built_in_import
 from logeion.schemas.protobuf.positions import (
     candidate_messages_by_path,
     format_ambiguity_warning,
@@ -87,7 +87,7 @@ class ProtobufCodec(SchemaCodec):
 
         return decode
 
-    def build_rewriter(self, subject: SchemaDefinition) -> Rewriter:
+    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
         files = _file_descriptors(subject)
         indexes = next(
             (path for path, name in index_paths_for_writing(files[0], files[0].name).items() if name == self._name),
@@ -150,7 +150,7 @@ def _source_from_descriptor(file: Any, known: dict[str, SchemaDefinition]) -> Sc
         imports = [
             (each.name, _source_from_descriptor(each, known))
             for each in file.dependencies
-            if not is_built_in(each.name)
+            if not is_built_in_import(each.name)
         ]
         known[file.name] = SchemaDefinition("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
     return known[file.name]

@@ -139,7 +139,7 @@ Branch = Scalar | Enum | Array | Map | Record
 Shape = Branch | Choice
 
 
-def shape_of(kind: Any) -> Shape:
+def avro_shape_of_type(kind: Any) -> Shape:
     """The shape of this type. Raises ConfigError, which names the field, for a type that Avro does not have."""
     return _Shapes().build_shape(kind, getattr(kind, "__name__", "the topic's type"), "")
 

@@ -37,11 +37,11 @@ def encode_subscription(subscription: Subscription) -> bytes:
 def decode_subscription(data: bytes, instance_id: str | None = None) -> Subscription:
     """The subscription in these bytes. Raises WireError."""
     reader = _Reader(data)
-    version = reader.int16()
+    version = reader.read_int16()
     topics = tuple(reader.read_string() for _ in range(reader.read_array_length()))
     reader.skip_bytes()
     owned = tuple(reader.read_partitions()) if version >= 1 else ()
-    generation = reader.int32() if version >= 2 else -1
+    generation = reader.read_int32() if version >= 2 else -1
     return Subscription(topics, owned, generation, instance_id)
 
 
@@ -55,7 +55,7 @@ def decode_assignment(data: bytes) -> list[TopicPartition]:
     if not data:
         return []
     reader = _Reader(data)
-    reader.int16()
+    reader.read_int16()
     return sorted(reader.read_partitions())
 
 
@@ -163,20 +163,20 @@ class _Reader:
         self._at += struct.calcsize(layout)
         return int(value)
 
-    def int16(self) -> int:
+    def read_int16(self) -> int:
         return self._unpack_int(">h")
 
-    def int32(self) -> int:
+    def read_int32(self) -> int:
         return self._unpack_int(">i")
 
     def read_array_length(self) -> int:
-        count = self.int32()
+        count = self.read_int32()
         if not 0 <= count <= min(COUNT_MAX, len(self._data) - self._at):
             raise WireError(f"a group member's subscription or assignment claims {count} entries")
         return count
 
     def read_string(self) -> str:
-        size = self.int16()
+        size = self.read_int16()
         data = self._data[self._at : self._at + max(size, 0)]
         if size < 0 or len(data) < size:
             raise WireError("a group member's subscription or assignment ends too early")
@@ -187,7 +187,7 @@ class _Reader:
             raise WireError("a group member's topic name is not text") from None
 
     def skip_bytes(self) -> None:
-        size = self.int32()
+        size = self.read_int32()
         if size > len(self._data) - self._at:
             raise WireError("a group member's subscription or assignment ends too early")
         self._at += max(size, 0)
@@ -196,5 +196,5 @@ class _Reader:
         found = []
         for _ in range(self.read_array_length()):
             topic = self.read_string()
-            found += [TopicPartition(topic, self.int32()) for _ in range(self.read_array_length())]
+            found += [TopicPartition(topic, self.read_int32()) for _ in range(self.read_array_length())]
         return found

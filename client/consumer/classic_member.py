@@ -43,7 +43,7 @@ class ClassicMember(Member):
 
     async def _run_membership_round(self) -> None:
         member = self._membership
-        if not member.stable:  # after an error that left the membership intact there is no need to join
+        if not member.has_joined:  # after an error that left the membership intact there is no need to join
             await self._revoke_partitions(member.partitions_to_revoke())
             self.on_event(Event.JOIN)
             await await_shielded(self._begin_join())
@@ -93,7 +93,7 @@ class ClassicMember(Member):
         """Whether every partition of this member's topics has an owner."""
         topics = self._membership.topics
         owned = {tp for share in shares.values() for tp in share if tp.topic in topics}
-        return len(owned) >= sum([await self._partition_count(topic, fresh=False) for topic in topics])
+        return len(owned) >= sum([await self._fetch_partition_count(topic, fresh=False) for topic in topics])
 
     async def _start_new_partitions(self) -> None:
         """Starts reading new partitions. ``on_assigned`` is called after each join, even if there are none."""
@@ -102,18 +102,18 @@ class ClassicMember(Member):
             await self._assign_partitions(missing)
             self._news = False
 
-    async def _join(self) -> None:
+    async def _join_group(self) -> None:
         member = self._membership
         limit_s = member.rebalance_timeout_ms / 1000 + 5
         for topic in member.topics:
-            await self._partition_count(topic, fresh=False)
+            await self._fetch_partition_count(topic, fresh=False)
         while True:
             answer = cast(
                 JoinGroupResponse, await self._call_coordinator(JOIN_GROUP, member.build_join_request(), limit_s)
             )
             if member.on_join_response(answer):
                 break
-        counts = {topic: await self._partition_count(topic) for topic in sorted(member.topics_to_assign(answer))}
+        counts = {topic: await self._fetch_partition_count(topic) for topic in sorted(member.topics_to_assign(answer))}
         self._counts = counts
         member.on_sync_response(
             cast(
@@ -126,7 +126,7 @@ class ClassicMember(Member):
     async def _heartbeat_until_rejoin(self) -> None:
         """Sends heartbeats and commits until the member must join again. Raises the errors of both."""
         member, look_at = self._membership, clock.now() + self._partition_check_interval_s
-        while member.stable:
+        while member.has_joined:
             await self._commit_until_heartbeat_due()
             await self._heartbeat_after_pending()
             if member.resubscribed:
@@ -149,7 +149,7 @@ class ClassicMember(Member):
         """Seconds until the next look for new partitions; fewer while a topic does not exist yet."""
         return starts.METADATA_AGE_S if all(self._counts.values()) else starts.MISSING_AGE_S
 
-    async def _partition_count(self, topic: str, *, fresh: bool = True) -> int:
+    async def _fetch_partition_count(self, topic: str, *, fresh: bool = True) -> int:
         """The topic's number of partitions; 0 if the topic does not exist yet.
 
         Raises TopicAuthorizationFailedError for one of this member's topics: the member would wait for it in vain.
@@ -164,11 +164,11 @@ class ClassicMember(Member):
     async def _has_partition_count_changed(self) -> bool:
         for topic, count in self._counts.items():
             # 0: the topic is missing from metadata for a moment. A rebalance would not help: it cannot be read now.
-            if await self._partition_count(topic) not in (count, 0):
+            if await self._fetch_partition_count(topic) not in (count, 0):
                 return True
         return False
 
-    async def _leave(self) -> None:
+    async def _leave_group(self) -> None:
         request = self._membership.build_leave_request(for_good=self._leaves, reason=self.leave_reason)
         if request is not None:
             # Not on the connection for heartbeats: there it might wait behind a join that is not answered yet.

@@ -68,7 +68,7 @@ class ClassicMembership:
         self.resubscribed: bool = False  # the topics have changed since the last join
 
     @property
-    def stable(self) -> bool:
+    def has_joined(self) -> bool:
         """Whether this is a member of the current generation, which may commit."""
         return self.phase == "stable"
 

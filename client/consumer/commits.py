@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 from .. import clock
 from ..errors import DeadlineError
 from ..positions import TopicPartition
-from .tasks import start_task
+from .tasks import start_unlogged_task
 
 T = TypeVar("T")
 
@@ -35,13 +35,13 @@ class Commits(Generic[T]):
             self._open[0].update(offsets)
             return self._open[1]
         own = dict(offsets)
-        task = start_task(self._commit(own, limit_s))
+        task = start_unlogged_task(self._commit_in_order(own, limit_s))
         self._open = (own, task) if merge else None
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _commit(self, offsets: dict[TopicPartition, T], limit_s: float) -> None:
+    async def _commit_in_order(self, offsets: dict[TopicPartition, T], limit_s: float) -> None:
         began = clock.now()
         try:
             async with clock.timeout(limit_s):
@@ -57,7 +57,7 @@ class Commits(Generic[T]):
         finally:
             self._turn.release()
 
-    async def wait(self, timeout_s: float | None = None) -> None:
+    async def wait_for_pending(self, timeout_s: float | None = None) -> None:
         """Waits until the commits so far have succeeded or failed, or until the timeout."""
         if self._tasks:
             with contextlib.suppress(TimeoutError):

@@ -23,16 +23,16 @@ from logeion.wire.records import RAW, Record
 
 from .. import clock
 from ..answers import Piece
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..errors import ClosedError, error_from_code
 from ..forks import register_for_fork
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.retries import retry_advice
-from ..permissions import add_missing_permission, needs_permission
+from ..permissions import add_missing_permission, name_permission_on_denial
 from ..positions import Position, Start, TopicPartition, all_topic_ids_known, partitions_by_topic
 from ..topics import Record as PublicRecord
-from ..topics import TopicName, name_of
+from ..topics import TopicName, topic_name_of
 from .fetch_session import FetchSession
 from .read_replicas import ReadReplicas
 from .resets import EARLIEST as EARLIEST
@@ -54,7 +54,7 @@ class Consumer:
     ahead from all leaders in parallel, up to ``buffer_bytes``.
     """
 
-    @checks_arguments
+    @with_argument_checks
     def __init__(
         self,
         cluster: Cluster,
@@ -121,7 +121,7 @@ class Consumer:
     ) -> None:
         await self.close()
 
-    @checks_arguments
+    @with_argument_checks
     async def assign(
         self, topic: TopicName, start: Start, *, partitions: Iterable[int] | None = None, to_end: bool = False
     ) -> None:
@@ -130,8 +130,8 @@ class Consumer:
         Raises UnknownTopicOrPartitionError and other errors of the broker, and OffsetOutOfRangeError for an offset
         outside the log.
         """
-        topic = name_of(topic)
-        with needs_permission("READ"):
+        topic = topic_name_of(topic)
+        with name_permission_on_denial("READ"):
             info = await self._cluster.retrying(
                 lambda: self._cluster.topic(topic, fresh=True), what=f"metadata of {topic!r}"
             )
@@ -187,7 +187,7 @@ class Consumer:
         position.paused = self.drop(position.tp)
         self._positions[position.tp] = position
         if self._keeper is None:
-            self._keeper = asyncio.create_task(self._keep_fetching())
+            self._keeper = asyncio.create_task(self._fetch_loop())
         self._wanted.set()
         return position
 
@@ -201,7 +201,7 @@ class Consumer:
         self._buffered -= position.buffered
         return position.paused
 
-    @checks_arguments
+    @with_argument_checks
     def pause(self, tp: TopicPartition, paused: bool) -> None:
         """Pauses or resumes this partition. Raises KeyError if it is not assigned."""
         self._positions[tp].paused = paused
@@ -231,7 +231,7 @@ class Consumer:
         """The partitions that the consumer reads now."""
         return sorted(self._positions)
 
-    @checks_arguments
+    @with_argument_checks
     async def offsets(self, topic: TopicName, partitions: Iterable[int], timestamp: int) -> dict[int, int]:
         """By partition, the offset of the first record from ``timestamp`` or later; -1 if there is none.
 
@@ -250,12 +250,12 @@ class Consumer:
             found |= {TopicPartition(topic, index): offset for index, offset in offsets.items()}
         return found
 
-    @checks_arguments
+    @with_argument_checks
     async def found_offsets(
         self, topic: TopicName, partitions: Iterable[int], timestamp: int
     ) -> dict[int, apis.ListOffsetsPartitionResponse]:
         """Like ``offsets``, but with the timestamp and leader epoch of each record found."""
-        topic = name_of(topic)
+        topic = topic_name_of(topic)
         left = set(partitions)
         found: dict[int, apis.ListOffsetsPartitionResponse] = {}
 
@@ -263,7 +263,7 @@ class Consumer:
             await self._cluster.topic(topic)
             by_leader: dict[int, list[int]] = {}
             for index in sorted(left):
-                by_leader.setdefault(self._cluster.metadata.leader(topic, index), []).append(index)
+                by_leader.setdefault(self._cluster.metadata.leader_id(topic, index), []).append(index)
             for node, indexes in by_leader.items():
                 answer = await list_offsets(self._cluster, node, {topic: indexes}, timestamp, isolation=self._isolation)
                 for (_, index), entry in answer.items():
@@ -277,12 +277,12 @@ class Consumer:
         await self._cluster.retrying(list_offsets_once, what=f"offsets of {topic!r}")
         return found
 
-    @checks_arguments
+    @with_argument_checks
     def position(self, topic: TopicName, partition: int) -> int:
         """The offset of the next record to be handed out. Raises KeyError if the partition is not assigned."""
-        return self._positions[TopicPartition(name_of(topic), partition)].next_record
+        return self._positions[TopicPartition(topic_name_of(topic), partition)].next_record
 
-    @checks_arguments
+    @with_argument_checks
     def high_watermark(self, tp: TopicPartition) -> int:
         """The last known high watermark; -1 before the first fetch. Raises KeyError if ``tp`` is not assigned."""
         return self._positions[tp].high_watermark
@@ -292,9 +292,9 @@ class Consumer:
         """Whether every partition was read to the end that ``to_end`` set."""
         if self.endless and self.ends is None:
             return False
-        return all(position.finished for position in self._positions.values())
+        return all(position.has_reached_stop_offset for position in self._positions.values())
 
-    @checks_arguments
+    @with_argument_checks
     async def getmany(self, *, timeout_s: float | None = None) -> dict[TopicPartition, list[Record]]:
         """Waits for records and returns them by partition, in order of their offsets: at most 2,000 at a time.
 
@@ -441,7 +441,7 @@ class Consumer:
 
     # Fetching: one task keeps one fetch in flight at every node that serves a partition that can be fetched
 
-    async def _keep_fetching(self) -> None:
+    async def _fetch_loop(self) -> None:
         while True:
             leaderless = False
             by_node: dict[int, list[Position]] = {}
@@ -452,7 +452,7 @@ class Consumer:
                 if not position.fetchable or now < position.quiet_until:
                     continue
                 if position.buffered >= self._partition_buffer_bytes:
-                    if self._is_draining(position):
+                    if self._is_full_and_being_read(position):
                         full.setdefault(position.node, []).append(position)
                     continue
                 try:
@@ -471,15 +471,17 @@ class Consumer:
             if self._buffered < self._buffer_bytes:
                 for node, positions in by_node.items():
                     if node not in self._fetchers:
-                        self._start_fetcher(node, self._fetch(node, positions, at_followers, full.get(node, [])))
+                        self._start_fetcher(
+                            node, self._fetch_from_broker(node, positions, at_followers, full.get(node, []))
+                        )
             # In a task of its own, so that partitions with a leader are fetched meanwhile.
             if leaderless and NO_LEADER not in self._fetchers:
-                self._start_fetcher(NO_LEADER, self._find_leaders())
+                self._start_fetcher(NO_LEADER, self._refresh_leaders_after_delay())
             await self._wanted.wait()
             self._wanted.clear()
             self._changed.set()
 
-    def _is_draining(self, position: Position) -> bool:
+    def _is_full_and_being_read(self, position: Position) -> bool:
         """Whether only its full buffer keeps this partition out of a fetch, and the program reads from that buffer."""
         return position.buffered >= self._partition_buffer_bytes and position.fetchable and position.tp not in self.held
 
@@ -487,7 +489,7 @@ class Consumer:
         """Waits until one of these partitions has room, for at most as long as a fetch would have waited."""
         with contextlib.suppress(TimeoutError):
             async with clock.timeout(self._fetch_max_wait_ms / 1000):
-                while all(map(self._is_draining, full)):
+                while all(map(self._is_full_and_being_read, full)):
                     self._changed.clear()
                     await self._changed.wait()
 
@@ -495,7 +497,7 @@ class Consumer:
         task = self._fetchers[node] = asyncio.create_task(work)
         task.add_done_callback(lambda done: self._on_fetcher_done(node, done))
 
-    async def _find_leaders(self) -> None:
+    async def _refresh_leaders_after_delay(self) -> None:
         await clock.sleep(self._troubles.retry_delay_s(NO_LEADER, clock.now()))
         await self._refresh_metadata()
 
@@ -523,7 +525,7 @@ class Consumer:
             if not retry_advice(error).retry:
                 self._fail_partitions(self._positions.values(), error)
 
-    async def _fetch(
+    async def _fetch_from_broker(
         self, node: int, positions: list[Position], at_followers: set[TopicPartition], full: list[Position]
     ) -> None:
         """``full`` has the node's partitions that are left out until the program has read some of their records.

@@ -26,7 +26,7 @@ class ConsumerMember(Member):
 
     async def _run_membership_round(self) -> None:
         member = self._membership
-        await self._join()
+        await self._join_group()
         change = member.pending_assignment_change(self._topic_names_by_id())
         await self._revoke_partitions(change.revoked)
         member.on_partitions_assigned(
@@ -38,7 +38,7 @@ class ConsumerMember(Member):
         if not (change.revoked or change.added):  # a change is reported at once: the coordinator waits for it
             await self._commit_until_heartbeat_due()
 
-    async def _join(self) -> None:
+    async def _join_group(self) -> None:
         await self._heartbeat_after_pending()
         if self._membership.has_unknown_topic_ids(self._topic_names_by_id()):
             await self._cluster.refresh(self._membership.topics)
@@ -70,7 +70,7 @@ class ConsumerMember(Member):
         answer = await self._call_coordinator(CONSUMER_GROUP_HEARTBEAT, request)
         self._membership.on_heartbeat_response(cast(ConsumerGroupHeartbeatResponse, answer))
 
-    async def _leave(self) -> None:
+    async def _leave_group(self) -> None:
         request = self._membership.build_leave_request(for_good=self._leaves)
         if request is not None:
             await self._call_coordinator(CONSUMER_GROUP_HEARTBEAT, request)

@@ -52,7 +52,7 @@ class ConsumerMembership:
         self._announced = False  # a heartbeat to join was sent, so the coordinator may know this member
 
     @property
-    def stable(self) -> bool:
+    def has_joined(self) -> bool:
         """Whether this member has joined, and so may commit."""
         return self.generation > JOIN
 

@@ -22,7 +22,9 @@ class Controls:
         """Whether this partition is paused, or will be when it is assigned."""
         return self._paused.get(tp, self._all_paused)
 
-    def pause(self, partitions: Collection[TopicPartition], paused: bool, assigned: Collection[TopicPartition]) -> None:
+    def set_paused(
+        self, partitions: Collection[TopicPartition], paused: bool, assigned: Collection[TopicPartition]
+    ) -> None:
         """Pauses or resumes these partitions. Without any, that holds for all: also for those assigned later."""
         if not partitions:
             self._all_paused, self._paused = paused, {}

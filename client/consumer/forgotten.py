@@ -75,14 +75,14 @@ def _on_closed(task: asyncio.Task[None]) -> None:
 
 
 def _schedule_join_check(member: Member) -> None:
-    if member.find_siblings():
+    if member.find_local_group_peers():
         asyncio.get_running_loop().call_later(WARN_S, _warn_if_join_blocked, member)
 
 
 def _warn_if_join_blocked(member: Member, has_collected: bool = False) -> None:
     """Repeats itself until the member has partitions, or has warned."""
-    siblings = [other for other in member.find_siblings() if not other.life.closing]
-    if member.life.closing or member.has_partitions or not siblings:
+    siblings = [other for other in member.find_local_group_peers() if not other.life.is_closing_or_closed]
+    if member.life.is_closing_or_closed or member.has_partitions or not siblings:
         return
     unread = [other.life for other in siblings if other.has_partitions and _has_stopped_polling(other)]
     if unread and not _has_stopped_polling(member):

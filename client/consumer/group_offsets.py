@@ -18,7 +18,7 @@ from logeion.wire.fields import Struct
 from ..errors import ClientError
 from ..net.cluster import Cluster
 from ..net.coordinators import FIND_COORDINATOR, GROUP, find_coordinator, required_acl_operation
-from ..permissions import add_missing_permission, needs_permission
+from ..permissions import add_missing_permission, name_permission_on_denial
 from ..positions import TopicPartition, partitions_by_topic
 from .scan import for_each_concurrently
 
@@ -46,11 +46,11 @@ class GroupOffsets:
         self._cluster = cluster
         self.coordinators: dict[str, int] = {}
 
-    async def offsets(self, group: str) -> dict[TopicPartition, int]:
+    async def fetch_offsets(self, group: str) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty for a group that does not exist."""
-        return {tp: offset.offset for tp, offset in (await self.committed(group)).items()}
+        return {tp: offset.offset for tp, offset in (await self.fetch_offsets_with_metadata(group)).items()}
 
-    async def committed(
+    async def fetch_offsets_with_metadata(
         self,
         group: str,
         partitions: Iterable[TopicPartition] | None = None,
@@ -82,7 +82,7 @@ class GroupOffsets:
         stable: bool = False,
         deadline_s: float | None = None,
     ) -> dict[str, dict[TopicPartition, CommittedOffset] | LogeionError]:
-        """``committed`` for many groups, with each group's offsets or its error.
+        """``fetch_offsets_with_metadata`` for many groups, with each group's offsets or its error.
 
         One request asks about many groups (KIP-699, KIP-709). A group without an answer is then asked about alone.
         """
@@ -94,7 +94,9 @@ class GroupOffsets:
 
         async def fetch_one_group(group: str) -> None:
             try:
-                found[group] = await self.committed(group, partitions, stable=stable, deadline_s=deadline_s)
+                found[group] = await self.fetch_offsets_with_metadata(
+                    group, partitions, stable=stable, deadline_s=deadline_s
+                )
             except LogeionError as error:
                 found[group] = error
 
@@ -176,7 +178,7 @@ class GroupOffsets:
     async def call_coordinator_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         """The coordinator's answer. Does not retry."""
         if group not in self.coordinators:
-            with needs_permission(required_acl_operation(api_key)):
+            with name_permission_on_denial(required_acl_operation(api_key)):
                 self.coordinators[group] = await self._find_coordinator(group)
         try:
             node, purpose = self.coordinators[group], self._connection_purpose(group)
@@ -193,7 +195,7 @@ class GroupOffsets:
             raise error(f"group {group!r}: {error()}")
         return cast(R, answer)
 
-    async def coordinator(self, group: str) -> int:
+    async def find_coordinator_with_retries(self, group: str) -> int:
         """The node id of the group's current coordinator."""
         return await self._cluster.retrying(
             lambda: self._find_coordinator(group), what=f"the coordinator of group {group!r}"

@@ -39,7 +39,7 @@ class Gathered:
         self.count: int = 0
         self.is_stopped: bool = False  # the next record raises an error
 
-    def add(self, position: Position, fetched: list[Any], records: list[Any]) -> None:
+    def add_records(self, position: Position, fetched: list[Any], records: list[Any]) -> None:
         if fetched:
             self.runs.append((position, fetched, records))
             self.count += len(fetched)
@@ -72,7 +72,7 @@ class Handout(Generic[K, V]):
         self._reads |= {topic.name: self._readers.decoder_for_topic(topic) for topic in topics}
         self._decoders |= {topic.name: plain_decoders(topic) for topic in topics}
 
-    def add(self, position: Position, records: list[Any] | Deferred) -> None:
+    def add_records(self, position: Position, records: list[Any] | Deferred) -> None:
         """Queues records from ``Consumer.getchunks``."""
         is_public = position.tp.topic in self.public
         if isinstance(records, Deferred):
@@ -87,7 +87,7 @@ class Handout(Generic[K, V]):
         return not any((records or later.count) and not at.gone for at, records, _, later in self._chunks)
 
     @property
-    def ready(self) -> bool:
+    def has_unpaused_records(self) -> bool:
         """Whether a record of a partition waits that is not paused."""
         return any((records or later.count) and not (at.gone or at.paused) for at, records, _, later in self._chunks)
 
@@ -127,7 +127,7 @@ class Handout(Generic[K, V]):
             elif records:
                 return chunk
             elif later.error is None:
-                later.decode(records, wanted)
+                later.decode_into(records, wanted)
             else:
                 break
         return None
@@ -247,7 +247,7 @@ class Handout(Generic[K, V]):
         position, records, _, _ = chunk
         if not position.progress.has_skipped(offset := records[0].offset):
             topic = self._topics[position.tp.topic]
-            telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type(error))
+            telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type_label(error))
             if topic.policy == "raise":
                 raise error
             if topic.policy == "dead-letter":
@@ -304,7 +304,7 @@ class Handout(Generic[K, V]):
                 if position.gone or position.paused:
                     break
         finally:
-            gathered.add(position, fetched, made)
+            gathered.add_records(position, fetched, made)
 
     def deliver_batch(self, gathered: Gathered) -> list[Record[K, V]]:
         """The records for the program. They count as finished at the next ``mark_records_finished``."""
@@ -326,12 +326,12 @@ class Handout(Generic[K, V]):
             self._ends_drops = self._consumer.drops
             self.ends = {at.tp: max(at.progress.handed, at.progress.finished) for at in self._consumer.positions}
 
-    def drop_outdated(self, gathered: Gathered) -> None:
+    def drop_outdated_records(self, gathered: Gathered) -> None:
         """Removes the records from before a seek, a reset or a revocation."""
         gathered.runs = [run for run in gathered.runs if self._current_position_for(run[0]) is not None]
         gathered.count = sum(len(fetched) for _, fetched, _ in gathered.runs)
 
-    def put_back(self, gathered: Gathered) -> None:
+    def put_back_records(self, gathered: Gathered) -> None:
         """Makes these records the next ones again."""
         firsts = {at.progress: (at, fetched[0].offset) for at, fetched, _ in reversed(gathered.runs)}
         for position, offset in firsts.values():

@@ -127,7 +127,7 @@ class Life:
             self.on_event(Event.ASK, now)
 
     @property
-    def closing(self) -> bool:
+    def is_closing_or_closed(self) -> bool:
         """Whether ``close`` was called."""
         return self.state in (State.CLOSING, State.CANCELLED, State.CLOSED)
 
@@ -159,6 +159,6 @@ class Life:
             if self.callback_until == self._cancelled_until:
                 return f"its callback {self.callback} still runs {CANCELLED_S:g} s after a cancellation"
             return f"its callback {self.callback} has not returned within {limit}"
-        if self.is_poll_overdue(now) and not self.closing:
+        if self.is_poll_overdue(now) and not self.is_closing_or_closed:
             return f"the program has not asked for a record within {limit}"
         return ""

@@ -37,7 +37,7 @@ from ..errors import ClientError, error_from_code
 from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
 from ..net.retries import backoff_s, retry_advice
-from ..permissions import add_missing_permission, needs_permission
+from ..permissions import add_missing_permission, name_permission_on_denial
 from ..positions import Position, TopicPartition, all_topic_ids_known
 from .classic_membership import ClassicMembership
 from .commits import Commits
@@ -46,7 +46,7 @@ from .consumer_membership import ConsumerMembership
 from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
 from .life import Event, Life, State
 from .starts import Starts
-from .tasks import await_shielded, cancel_and_wait, start_task
+from .tasks import await_shielded, cancel_and_wait, start_unlogged_task
 
 LAST_COMMIT_S, LEAVE_S = 3.0, 2.0
 # How long the commit before a revocation may take: the other members wait for it.
@@ -149,7 +149,7 @@ class Member(abc.ABC):
             self._reporting = asyncio.create_task(self._report_liveness(self._seat.progress))
         self.on_start(self)
 
-    def find_siblings(self) -> list[Member]:
+    def find_local_group_peers(self) -> list[Member]:
         """The other members in this process that have the same group and one of the same topics."""
         topics = set(self._membership.topics)
         return [
@@ -170,7 +170,7 @@ class Member(abc.ABC):
 
     async def _report_liveness(self, progress: Progress) -> None:
         """From the first join on, tells the runner whenever the program's loop has asked for records."""
-        while not self._membership.stable:
+        while not self._membership.has_joined:
             await clock.sleep(REPORT_S / 5)
         seen = None
         while True:
@@ -259,13 +259,15 @@ class Member(abc.ABC):
         return f"if a call keeps the GIL for that long, raise {setting}, or make the call in another process"
 
     @property
-    def identity(self) -> tuple[int, str, str | None, str]:
+    def membership_identity(self) -> tuple[int, str, str | None, str]:
         """(generation or member epoch, member id, instance id, "<stable>" or "<rebalancing>")."""
         member = self._membership
-        state = "<stable>" if member.stable else "<rebalancing>"
+        state = "<stable>" if member.has_joined else "<rebalancing>"
         return member.generation, member.member_id, member.instance_id, state
 
-    async def commit(self, deadline_s: float | None = None, ends: Mapping[TopicPartition, int] | None = None) -> None:
+    async def commit_finished_records(
+        self, deadline_s: float | None = None, ends: Mapping[TopicPartition, int] | None = None
+    ) -> None:
         """Commits finished records that are not committed yet, but none past ``ends``. Raises KafkaError.
 
         Only partitions that this member still reads are committed. ``on_revoked`` can still commit, because revoked
@@ -281,7 +283,7 @@ class Member(abc.ABC):
                 position.progress.end_commit(offset)
 
     def uncommitted_offsets(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
-        """The offsets that ``commit`` would commit now."""
+        """The offsets that ``commit_finished_records`` would commit now."""
         found = {}
         for position in self._consumer.positions:
             tp, progress = position.tp, position.progress
@@ -428,10 +430,10 @@ class Member(abc.ABC):
                         LAST_COMMIT_S, self._commit_on_close(), "its last positions may not be committed"
                     )
                 failure = await self._run_closing_callbacks()
-                await self.commits.wait(LAST_COMMIT_S)
+                await self.commits.wait_for_pending(LAST_COMMIT_S)
             await cancel_and_wait(self._joining, self._beating, self._leaving)
             # If the coordinator cannot be reached, it removes this member when the session times out.
-            await self._run_close_step(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
+            await self._run_close_step(LEAVE_S, self._leave_group(), "the coordinator may not know that it has left")
             self._task = None
         self._cluster.release(self._purpose)
         self._cluster.release(self._commit_purpose)
@@ -445,7 +447,7 @@ class Member(abc.ABC):
     async def _commit_on_close(self) -> None:
         if self._joining is not None and self._joining.cancelled() and self.uncommitted_offsets():
             self._begin_join()  # the end of ``asyncio.run`` has cancelled it, and the group may be a generation further
-        await self.commit()
+        await self.commit_finished_records()
 
     async def _run_closing_callbacks(self) -> BaseException | None:
         """Ends the callback that runs, and tells the program of the partitions that it still has. Returns the error."""
@@ -492,7 +494,7 @@ class Member(abc.ABC):
         while not self._membership.topics:
             await self._wait_for_state_change()
         await self._wait_for_predecessor()
-        while self.life.state is not State.FAILED and not self.life.closing:
+        while self.life.state is not State.FAILED and not self.life.is_closing_or_closed:
             try:
                 if self.life.state is State.LOSING:
                     await self._drop_lost_partitions()
@@ -511,7 +513,7 @@ class Member(abc.ABC):
         if (instance_id := self._membership.instance_id) is None:
             return
         until = clock.now() + LAST_COMMIT_S + LEAVE_S
-        for other in self.find_siblings():
+        for other in self.find_local_group_peers():
             if other.is_forgotten and other._membership.instance_id == instance_id:
                 while other.life.state is not State.CLOSED and clock.now() < until:
                     await clock.sleep(0.02)
@@ -545,7 +547,7 @@ class Member(abc.ABC):
         """Joins the group, or stays in it, until something changes. Raises LogeionError, for ``_on_request_failed``."""
 
     @abc.abstractmethod
-    async def _join(self) -> None:
+    async def _join_group(self) -> None:
         """Gets this member's next assignment. Raises LogeionError."""
 
     @abc.abstractmethod
@@ -553,7 +555,7 @@ class Member(abc.ABC):
         """Sends a heartbeat to the coordinator. Raises LogeionError."""
 
     @abc.abstractmethod
-    async def _leave(self) -> None:
+    async def _leave_group(self) -> None:
         """Tells the coordinator that this member leaves the group."""
 
     @abc.abstractmethod
@@ -566,7 +568,7 @@ class Member(abc.ABC):
 
     def _begin_join(self) -> asyncio.Task[None]:
         """Joins in a task that ``close`` leaves running: its commit may need the next generation."""
-        self._joining = start_task(self._join())
+        self._joining = start_unlogged_task(self._join_group())
         return self._joining
 
     async def _commit_when_due(self) -> None:
@@ -577,7 +579,7 @@ class Member(abc.ABC):
                 # This task also sends the heartbeats. A slow commit is therefore given up until the next time: a long
                 # wait for the coordinator could end the session.
                 if self._auto_commit:
-                    await self.commit(max(self._heartbeat_interval_s, 1.0))
+                    await self.commit_finished_records(max(self._heartbeat_interval_s, 1.0))
             except LogeionError as error:
                 if not retry_advice(error).retry:
                     raise
@@ -606,7 +608,7 @@ class Member(abc.ABC):
         while self._beating is not None and not self._beating.done():
             await asyncio.wait([self._beating])
         if not self._expelled:
-            task = self._beating = start_task(self._send_timed_heartbeat())
+            task = self._beating = start_unlogged_task(self._send_timed_heartbeat())
             await asyncio.wait([task])
             if not task.cancelled():
                 return task.result()
@@ -649,11 +651,11 @@ class Member(abc.ABC):
             await clock.sleep(max(self._beat_at - clock.now(), 0.01))
             if self._is_joining or self._membership.generation <= 0:
                 self._beat_at = clock.now() + self._heartbeat_interval_s
-            elif self.life.closing or not await self._leave_if_overdue():
+            elif self.life.is_closing_or_closed or not await self._leave_if_overdue():
                 try:
                     await self._heartbeat_after_pending()
                 except LogeionError as error:
-                    if self.life.closing:
+                    if self.life.is_closing_or_closed:
                         self._coordinator = None if retry_advice(error).retry else self._coordinator
                     elif self._on_request_failed(error):
                         self._beat_at = clock.now() + backoff_s(self._tries)
@@ -665,7 +667,7 @@ class Member(abc.ABC):
         if not (why := self.life.reason_to_leave(clock.now())):
             return False
         self._mark_expelled(why)
-        self._leaving = start_task(self._leave_and_reset(why))
+        self._leaving = start_unlogged_task(self._leave_and_reset(why))
         return True
 
     async def _leave_and_reset(self, why: str) -> None:
@@ -673,7 +675,7 @@ class Member(abc.ABC):
         self.leave_reason = why
         try:
             async with clock.timeout(LEAVE_S):  # otherwise the session times out
-                await self._leave()
+                await self._leave_group()
         finally:
             self.leave_reason = ""
             self._membership.reset_membership()
@@ -704,7 +706,7 @@ class Member(abc.ABC):
             self._require_state(State.REVOKING)
             self._revoked = set(partitions)
             await self._run_rebalance_callback("on_revoked", partitions)
-            await self.commits.wait(GIVE_UP_S)
+            await self.commits.wait_for_pending(GIVE_UP_S)
             self._require_state(State.REVOKING)
         self.life.controls.on_partitions_revoked(
             filter(None, map(self._consumer.at, partitions)), self._membership.generation
@@ -715,7 +717,7 @@ class Member(abc.ABC):
     async def _commit_before_revoke(self) -> None:
         try:
             if self._auto_commit:
-                await self.commit(GIVE_UP_S)
+                await self.commit_finished_records(GIVE_UP_S)
         except LogeionError as error:
             group = self._membership.group
             log.warning("a member of group %r gives up partitions whose records will be read again: %s", group, error)
@@ -780,11 +782,13 @@ class Member(abc.ABC):
         while True:
             try:
                 group, limit_s = self._membership.group, self._heartbeat_interval_s
-                return await self._offsets.committed(group, partitions, stable=True, deadline_s=limit_s)
+                return await self._offsets.fetch_offsets_with_metadata(
+                    group, partitions, stable=True, deadline_s=limit_s
+                )
             except UnstableOffsetCommitError as error:
                 log.info("%s; trying again: %s", self._membership.group, error)
                 self._require_state(State.ASSIGNING)
-                if not self._membership.stable:
+                if not self._membership.has_joined:
                     self.on_event(Event.JOIN)
                     raise _InterruptedError from None
 
@@ -805,7 +809,7 @@ class Member(abc.ABC):
                 await result
 
         self.life.set_running_callback(name, clock.now())
-        self._callback = start_task(run_callback())
+        self._callback = start_unlogged_task(run_callback())
         self._callback.add_done_callback(self._on_callback_done)
         return self._callback
 
@@ -818,8 +822,8 @@ class Member(abc.ABC):
         self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False, purpose: str = ""
     ) -> Struct:
         if (node := self._coordinator) is None:
-            with needs_permission("READ"):
-                node = self._coordinator = await self._offsets.coordinator(self._membership.group)
+            with name_permission_on_denial("READ"):
+                node = self._coordinator = await self._offsets.find_coordinator_with_retries(self._membership.group)
         try:
             return await self._cluster.call(
                 api_key, request, node=node, timeout_s=timeout_s, purpose=purpose or self._purpose, by_id=by_id

@@ -121,7 +121,7 @@ class Resets:
             position.error = OffsetOutOfRangeError(reason)
             return
         # Retention also deletes what a leader knows of old epochs.
-        if end < 0 and await self._skip_deleted(position, read - 1):
+        if end < 0 and await self._skip_deleted_records(position, read - 1):
             return
         offset = end if end >= 0 else await self._offset_by_reset_policy(tp)
         anew = Position(tp, offset, _clamp_stop_offset(position.stop_at, offset))
@@ -137,14 +137,14 @@ class Resets:
         if self._policy == "none":
             position.error = error
             return
-        if await self._skip_deleted(position, position.next_fetch):
+        if await self._skip_deleted_records(position, position.next_fetch):
             return
         offset = await self._offset_by_reset_policy(position.tp)
         stop_at = position.stop_at if self._policy == "earliest" else _clamp_stop_offset(position.stop_at, offset)
         reason = f"{_format_partition(position.tp)}: offset {position.next_fetch} does not exist"
         self._queue_reset(position, Position(position.tp, offset, stop_at), reason)
 
-    async def _skip_deleted(self, position: Position, needed: int) -> bool:
+    async def _skip_deleted_records(self, position: Position, needed: int) -> bool:
         """Resets the position if the log begins after the offset ``needed``. Returns whether it does."""
         tp, stop_at = position.tp, position.stop_at
         offset = first = (await self._find(tp.topic, [tp.partition], EARLIEST))[tp.partition]

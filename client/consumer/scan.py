@@ -16,7 +16,7 @@ from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import LogeionError, OffsetNotAvailableError, OffsetOutOfRangeError
 from logeion.wire.records import decode_batch_records
 
-from ..answers import prepare_decoder
+from ..answers import load_compiled_decoder_if_large
 from ..errors import ClientError, error_from_code
 from ..net.cluster import Cluster
 from ..permissions import add_missing_permission
@@ -76,12 +76,12 @@ class Scan:
         self._cluster, self._tp, self._topic_id, self._committed = cluster, tp, topic_id, committed
         self._name = f"{tp.topic}-{tp.partition}"
 
-    async def batches(self, start: int, end: int) -> AsyncIterator[tuple[BatchHeader, memoryview, bool]]:
+    async def iter_batches(self, start: int, end: int) -> AsyncIterator[tuple[BatchHeader, memoryview, bool]]:
         """The batches between these offsets, and whether the consumer sees each batch. No CRC is checked."""
         while start < end:
-            fetch = partial(self._fetch, start)
+            fetch = partial(self._fetch_batches, start)
             view, aborted = await self._cluster.retrying(fetch, what=f"the records of {self._name}")
-            prepare_decoder(len(view))
+            load_compiled_decoder_if_large(len(view))
             for at, header in iter_headers(view):
                 if header.base_offset >= end:
                     return
@@ -113,7 +113,7 @@ class Scan:
 
     async def _record_offsets_by_batch(self, start: int, end: int) -> AsyncIterator[Sequence[int]]:
         """The offsets of each batch's records. An unreadable batch counts in full, so that a group can skip it."""
-        async for header, batch, shown in self.batches(start, end):
+        async for header, batch, shown in self.iter_batches(start, end):
             offsets: Sequence[int] = range(max(start, header.base_offset), min(end, header.next_offset))
             if shown and header.count <= header.last_offset_delta:
                 with contextlib.suppress(LogeionError):
@@ -122,7 +122,7 @@ class Scan:
             if shown:
                 yield offsets
 
-    async def _fetch(self, offset: int) -> tuple[memoryview, Aborted]:
+    async def _fetch_batches(self, offset: int) -> tuple[memoryview, Aborted]:
         cluster, tp = self._cluster, self._tp
         if (await cluster.topic(tp.topic)).topic_id != self._topic_id:
             raise ClientError(f"the topic {tp.topic} was deleted while it was read", "begin again")
@@ -130,7 +130,7 @@ class Scan:
         topic = apis.FetchTopic(tp.topic, self._topic_id, [wanted])
         request = apis.FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=int(self._committed), topics=[topic])
         # By name, an offset of a deleted topic would be looked up in the next topic of that name.
-        leader, by_id = cluster.metadata.leader(*tp), all_topic_ids_known([self._topic_id])
+        leader, by_id = cluster.metadata.leader_id(*tp), all_topic_ids_known([self._topic_id])
         answer = cast(apis.FetchResponse, await cluster.call(FETCH, request, node=leader, by_id=by_id))
         where = f"{self._name} at offset {offset}"
         if answer.error_code:

@@ -17,19 +17,19 @@ class HandedSpans:
         self._group = group or ""
         self._span: telemetry.Span | None = None
 
-    def begin(self, record: Any) -> None:
+    def begin_record_span(self, record: Any) -> None:
         """Begins the span of a record."""
         if (tracer := telemetry.tracer) is not None:
             self._span = tracer.process(self._group, record.topic, record.partition, record.offset, record.headers)
             self._span.enter()
 
-    def begin_batch(self, records: Sequence[Any]) -> None:
+    def begin_batch_span(self, records: Sequence[Any]) -> None:
         """Begins one span for all these records."""
         if records and (tracer := telemetry.tracer) is not None:
             self._span = tracer.start_batch_span(self._group, [(record.topic, record.headers) for record in records])
             self._span.enter()
 
-    def end(self) -> None:
+    def end_span(self) -> None:
         """Ends the last span. It is kept: after a ``close`` in another thread, the reading thread must leave it too."""
         if self._span is not None:
             self._span.end()
@@ -41,7 +41,7 @@ class HandedSpans:
             try:
                 yield item
             finally:
-                self.end()
+                self.end_span()
 
 
 class TracedLoop(AsyncGenerator[T, None]):
@@ -55,14 +55,14 @@ class TracedLoop(AsyncGenerator[T, None]):
         self._items, self._spans, self._begin = items, spans, begin
 
     async def asend(self, value: None) -> T:
-        self._spans.end()
+        self._spans.end_span()
         item = await anext(self._items)
         self._begin(item)
         return item
 
     async def athrow(self, *error: Any) -> T:
-        self._spans.end()
+        self._spans.end_span()
         return await self._items.athrow(*error)
 
     def __del__(self) -> None:
-        self._spans.end()
+        self._spans.end_span()

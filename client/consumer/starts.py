@@ -9,7 +9,7 @@ from logeion.wire.errors import OffsetOutOfRangeError, UnknownTopicOrPartitionEr
 
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
-from ..permissions import needs_permission
+from ..permissions import name_permission_on_denial
 from ..positions import TopicPartition
 from .consumer import EARLIEST, LATEST, Consumer
 from .controls import Controls
@@ -33,7 +33,7 @@ class Starts:
         """Notes which partitions exist at the consumer's start, to recognise those that are added later."""
         for topic in topics:
             try:
-                with needs_permission("READ"):
+                with name_permission_on_denial("READ"):
                     info = await self._cluster.topic(topic, fresh=fresh)
             except UnknownTopicOrPartitionError:
                 log.warning("%s waits for topic %r, which does not exist yet: check the topic's name", self._who, topic)

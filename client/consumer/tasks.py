@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-def start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def start_unlogged_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """A task whose error is not logged if nobody waits for it any more."""
     task = asyncio.create_task(work)
     task.add_done_callback(lambda done: done.cancelled() or done.exception())

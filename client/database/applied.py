@@ -41,26 +41,26 @@ class Applied:
             event_id=event.id, reader=self._reader, record_offset=event.offset, deadline_ms=event.deadline_ms,
         )  # fmt: skip
         # The first copy is also applied after an operator has set the stored offset back.
-        first = self._sql.run("SELECT reader, record_offset FROM logeion_applied WHERE event_id = ?", event.id)
+        first = self._sql.execute("SELECT reader, record_offset FROM logeion_applied WHERE event_id = ?", event.id)
         return first == [(self._reader, event.offset)]
 
     def delete_expired(self, published_ms: int, limit: int) -> None:
         """Deletes events whose deadline had passed when a relay published a record. No repeat of them follows it."""
         past = "SELECT event_id FROM logeion_applied WHERE reader = ? AND deadline_ms < ? LIMIT ?"
         self._sql.delete_by_event_ids(
-            "logeion_applied", [row[0] for row in self._sql.run(past, self._reader, published_ms, limit)]
+            "logeion_applied", [row[0] for row in self._sql.execute(past, self._reader, published_ms, limit)]
         )
 
     def newest_event(self) -> Event | None:
         """The event with the latest deadline."""
         select = "SELECT event_id, record_offset, deadline_ms FROM logeion_applied WHERE reader = ?"
-        rows = self._sql.run(f"{select} ORDER BY deadline_ms DESC LIMIT 1", self._reader)
+        rows = self._sql.execute(f"{select} ORDER BY deadline_ms DESC LIMIT 1", self._reader)
         return Event(*rows[0]) if rows else None
 
     def unapplied_events(self, events: list[Event]) -> list[Event]:
         """Those of the events that the table does not have."""
         ids = ["", *(event.id for event in events)]
         known = set(
-            self._sql.run(f"SELECT event_id FROM logeion_applied WHERE event_id IN ({placeholders(ids)})", *ids)
+            self._sql.execute(f"SELECT event_id FROM logeion_applied WHERE event_id IN ({placeholders(ids)})", *ids)
         )
         return [event for event in events if (event.id,) not in known]

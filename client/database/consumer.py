@@ -16,7 +16,7 @@ from typing import Any, Unpack
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
 
 from .. import clock, crashes, telemetry
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..blocking.client import Client
 from ..blocking.consumer import Consumer
 from ..errors import ArgumentError, ClientError
@@ -28,7 +28,7 @@ from .failures import is_conflict, is_temporary
 from .outbox import HEADER
 from .pace import Pace
 from .reading import StoredRecord, read_records
-from .restores import find_loss
+from .restores import find_data_loss_evidence
 from .sql import Sql, TransactionEndedError, log, run_with_reconnects
 from .write_lock import WriteLockSchedule
 
@@ -58,7 +58,7 @@ class HandlerNotRunError(ArgumentError):
         super().__init__("handler must be a plain function: the body of an `async def` or a generator would never run")
 
 
-@checks_arguments
+@with_argument_checks
 def run_consumer(
     client: Client,
     database: Any,
@@ -136,7 +136,7 @@ class Member:
         while True:
             if self._must_seek.is_set():
                 self._seek_to_stored_offsets(sql)
-            records = self._poll(sql)
+            records = self._poll_records(sql)
             try:
                 ends = {tp: self.consumer.position(tp) for tp in self._read_from}
             except KeyError:
@@ -157,7 +157,7 @@ class Member:
                 return
             yield bool(records)
 
-    def _poll(self, sql: Sql) -> list[StoredRecord]:
+    def _poll_records(self, sql: Sql) -> list[StoredRecord]:
         records: list[StoredRecord] = []
         crashes.register_reader(self._group)
         try:
@@ -185,17 +185,17 @@ class Member:
                 raise
         return records
 
-    def _topic_ids(self, partitions: Sequence[TopicPartition]) -> dict[str, str]:
+    def _fetch_topic_ids(self, partitions: Sequence[TopicPartition]) -> dict[str, str]:
         return {name: self._client.admin.topic(name).topic_id for name in {tp.topic for tp in partitions}}
 
     def _read_stored_offset(self, sql: Sql, tp: TopicPartition, lock: bool = False) -> tuple[Any, ...] | None:
         """The partition's (topic id, next offset)."""
         select = f"SELECT topic_id, next_offset, group_id FROM logeion_offsets {ROW}"
         if lock and sql.dialect == "sqlite":
-            sql.run(f"UPDATE logeion_offsets SET next_offset = next_offset {ROW}", self._group, *tp)
+            sql.execute(f"UPDATE logeion_offsets SET next_offset = next_offset {ROW}", self._group, *tp)
         elif lock:
             select += " FOR UPDATE"
-        rows = sql.run(select, self._group, *tp)
+        rows = sql.execute(select, self._group, *tp)
         if rows and rows[0][2] != self._group and rows[0][2].rstrip() == self._group.rstrip():
             raise ConfigError(f"MySQL takes group {self._group!r} for group {rows[0][2]!r}: choose another name")
         return rows[0][:2] if rows else None
@@ -205,7 +205,7 @@ class Member:
         self._must_seek.clear()
         self._read_from = {}
         partitions = sorted(self._owned)
-        ids = self._topic_ids(partitions)
+        ids = self._fetch_topic_ids(partitions)
         try:
             # Read before the rows: a member commits to the group only after its row exists.
             committed = self.consumer.committed()
@@ -237,7 +237,7 @@ class Member:
         for tp, row in rows.items():
             if row is None or row[0].partition(REFUSED)[0] != ids[tp.topic]:
                 continue
-            loss = find_loss(self._client.cluster, sql, self._group, tp, committed.get(tp, 0), row[1])
+            loss = find_data_loss_evidence(self._client.cluster, sql, self._group, tp, committed.get(tp, 0), row[1])
             if loss or row[0].endswith(f"{REFUSED}{row[1]}"):
                 self._mark_offset_refused(sql, tp, row[1])
                 losses.append(
@@ -259,7 +259,7 @@ class Member:
                 self._set_topic_id(sql, tp, f"{row[0].partition(REFUSED)[0]}{REFUSED}{offset}", offset)
 
     def _set_topic_id(self, sql: Sql, tp: TopicPartition, topic_id: str, offset: int) -> None:
-        sql.run(
+        sql.execute(
             f"UPDATE logeion_offsets SET topic_id = ? {ROW} AND next_offset = ?", topic_id, self._group, *tp, offset
         )
 
@@ -340,18 +340,18 @@ class Member:
     def _lock_group_offsets(self, sql: Sql) -> None:
         """Locks the offsets of the whole group, in the order in which each member locks its own."""
         is_postgres = sql.dialect == "postgresql"
-        if is_postgres and not sql.run("SHOW transaction_isolation")[0][0].startswith("read"):
+        if is_postgres and not sql.execute("SHOW transaction_isolation")[0][0].startswith("read"):
             # A wait for a row would begin after the transaction's snapshot, and end in a serialization failure.
-            sql.run("LOCK TABLE logeion_offsets IN EXCLUSIVE MODE")
+            sql.execute("LOCK TABLE logeion_offsets IN EXCLUSIVE MODE")
         elif sql.dialect != "sqlite":
             order = 'topic COLLATE "C", partition_id' if is_postgres else "topic, partition_id"
-            sql.run(f"SELECT 1 FROM logeion_offsets WHERE group_id = ? ORDER BY {order} FOR UPDATE", self._group)
+            sql.execute(f"SELECT 1 FROM logeion_offsets WHERE group_id = ? ORDER BY {order} FOR UPDATE", self._group)
 
     def _apply_in_transaction(
         self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]
     ) -> list[StoredRecord] | None:
         """Runs one transaction, and returns the records that it had no time for. None: the member must seek."""
-        ids = self._topic_ids(list(ends))
+        ids = self._fetch_topic_ids(list(ends))
         left: list[StoredRecord] = []
         self._write_lock.on_begin(clock.now())
         with sql.transaction():
@@ -364,7 +364,7 @@ class Member:
                     log.warning("the stored offset of group %r in %s[%d] has changed", self._group, *tp)
                     return None
                 stored[tp] = row[1]
-            self._write_lock.on_locked(clock.now())
+            self._write_lock.on_lock_acquired(clock.now())
             applied = {tp: Applied(sql, self._group, tp) for tp in ends}
             published_ms: dict[TopicPartition, int] = {}
             repeats: dict[TopicPartition, list[int]] = {}
@@ -376,7 +376,7 @@ class Member:
                         break
                     if fetched.offset < stored[fetched.tp]:
                         continue
-                    tp, record = fetched.tp, fetched.decode()
+                    tp, record = fetched.tp, fetched.decode_fresh_copy()
                     if event := applied[tp].event_from_headers(record.offset, record.headers):
                         published_ms[tp] = record.timestamp_ms
                         if not applied[tp].add_if_new(event):
@@ -389,7 +389,7 @@ class Member:
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
             for tp, end in ends.items():
                 if end > stored[tp]:
-                    sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
+                    sql.execute(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
             for tp, now in published_ms.items():
                 applied[tp].delete_expired(now, 2 * self._most + 300)
             hook_errors = sql.collect_hook_errors()

@@ -36,8 +36,8 @@ def lock_key(sql: Sql, key_hash: str) -> None:
     row = f"CASE {kind} WHEN 'bigint' THEN CAST(? AS BIGINT) ELSE CAST(? AS BIGINT) END"
     lock = f"INSERT INTO {TABLE} SELECT {row} WHERE NOT {HAS_SNAPSHOT} {OR_LOCK}"
     set_id = f"SELECT set_config('logeion.lock_id', CAST({row} AS TEXT), true) WHERE {HAS_SNAPSHOT}"
-    if sql.run(f"WITH locked AS ({lock}) {set_id}", own, shared, own, shared):
-        sql.run(LOCK_WITH_RETRY)
+    if sql.execute(f"WITH locked AS ({lock}) {set_id}", own, shared, own, shared):
+        sql.execute(LOCK_WITH_RETRY)
 
 
 class Sweeper:
@@ -48,7 +48,7 @@ class Sweeper:
         self._next = SHARED
         self._is_on = sql.dialect != "sqlite"
 
-    def step(self) -> bool:
+    def sweep_next_range(self) -> bool:
         """Sweeps the next range of ids, and waits for no transaction. Returns whether another range follows."""
         try:
             return self._is_on and self._delete_unlocked_rows()
@@ -62,16 +62,16 @@ class Sweeper:
     def _delete_unlocked_rows(self) -> bool:
         sql, first = self._sql, self._next
         ids = f"SELECT id FROM {TABLE} WHERE id >= ? ORDER BY id LIMIT 1 OFFSET ?"
-        if not sql.run(ids, SHARED, KEPT):
+        if not sql.execute(ids, SHARED, KEPT):
             return False
-        following = sql.run(ids, first, SWEEP_ROWS)
+        following = sql.execute(ids, first, SWEEP_ROWS)
         end = following[0][0] if following else SHARED + 2**62
         free = f"SELECT id FROM {TABLE} WHERE id >= ? AND id < ? LIMIT {SWEEP_ROWS} FOR UPDATE SKIP LOCKED"
         # One statement, so that a frozen relay holds no lock.
         if sql.dialect == "mysql":
             rows = f"({free}) unused STRAIGHT_JOIN {TABLE} FORCE INDEX (PRIMARY) ON {TABLE}.id = unused.id"
-            sql.run(f"{MYSQL_DELETE} {TABLE} FROM {rows}", first, end)
+            sql.execute(f"{MYSQL_DELETE} {TABLE} FROM {rows}", first, end)
         else:
-            sql.run(f"DELETE FROM {TABLE} WHERE id = ANY(ARRAY({free}))", first, end)
+            sql.execute(f"DELETE FROM {TABLE} WHERE id = ANY(ARRAY({free}))", first, end)
         self._next = end if following else SHARED
         return bool(following)

@@ -22,7 +22,7 @@ from ..errors import TransactionStateError
 from ..producer.record_bytes import GivenHeaders, validate_headers
 from ..topics import Topic, raw_topic
 from .locks import lock_key
-from .sessions import write_in_order
+from .sessions import write_now_or_after_flush
 from .sql import Sql, adapt_connection, hash_parts
 
 K = TypeVar("K")
@@ -73,7 +73,7 @@ def save_event(
     data, key_data = (None if part is None else bytes(part) for part in typed.encode(value, key))
     kept: telemetry.Headers = [header for header in validate_headers(headers) if header[0] != HEADER]
     if (tracer := telemetry.tracer) is not None:
-        kept = tracer.add_context(kept)
+        kept = tracer.inject_trace_context(kept)
     packed = msgspec.msgpack.encode(kept)
     sql = adapt_connection(connection)
     if not sql.in_transaction():
@@ -93,4 +93,4 @@ def save_event(
             event_value=data, headers=packed, size=size, saved_ms=now, deadline_ms=now + int(publish_within * 1000),
         )  # fmt: skip
 
-    write_in_order(sql, write_event, takes_lock=takes_lock)
+    write_now_or_after_flush(sql, write_event, takes_lock=takes_lock)

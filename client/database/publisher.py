@@ -68,7 +68,7 @@ class Trouble:
 def has_ready_events(sql: Sql) -> bool:
     """Whether any event is not held back."""
     select = f"SELECT 1 FROM logeion_outbox WHERE {KEY_IS_FREE} AND topic NOT IN {BLOCKED} LIMIT 1"
-    return bool(sql.run(select, *[now_ms()] * 3))
+    return bool(sql.execute(select, *[now_ms()] * 3))
 
 
 class Publisher:
@@ -77,7 +77,7 @@ class Publisher:
     def __init__(self, client: Client, sql: Sql, producer: Producer, troubles: dict[str, Trouble]) -> None:
         self._client, self._sql, self._producer, self._troubles = client, sql, producer, troubles
 
-    def step(self) -> bool:
+    def publish_next_batches(self) -> bool:
         """Publishes the shared batch, and a batch of one topic in trouble. Returns whether there was any work."""
         has_worked, began = self._publish_healthy_topics(), clock.now()
         for topic, trouble in sorted(self._troubles.items(), key=lambda entry: entry[1].due):
@@ -89,7 +89,7 @@ class Publisher:
 
     def _select_events(self, limit: int, where: str, *values: object) -> list[Event]:
         select = f"SELECT {', '.join(Event._fields)} FROM logeion_outbox WHERE {where} ORDER BY id LIMIT ?"
-        events = [Event(*row) for row in self._sql.run(select, *values, limit)]
+        events = [Event(*row) for row in self._sql.execute(select, *values, limit)]
         sizes = itertools.accumulate((event.size for event in events), initial=0)
         return [event for event, before in zip(events, sizes, strict=False) if before < BATCH_BYTES]
 
@@ -106,7 +106,7 @@ class Publisher:
         batch = [event for event in events if event.topic not in self._troubles]
         is_published = False
         try:
-            is_published = not batch or self._publish(batch, topics, now) is None
+            is_published = not batch or self._publish_and_delete_events(batch, topics, now) is None
         finally:
             if not is_published:  # also after an exception, such as a timeout: the same batch could fail for ever
                 self._troubles.update({event.topic: Trouble() for event in batch})
@@ -115,7 +115,7 @@ class Publisher:
     def _publish_failing_topic(self, topic: str, trouble: Trouble) -> bool:
         now, began = now_ms(), clock.now()
         holds = "SELECT COUNT(*), MAX(CASE WHEN blocks = topic THEN retry_ms END) FROM logeion_outbox"
-        [(held, topic_retry_ms)] = self._sql.run(f"{holds} WHERE retry_ms > 0 AND topic = ?", topic)
+        [(held, topic_retry_ms)] = self._sql.execute(f"{holds} WHERE retry_ms > 0 AND topic = ?", topic)
         events, ready = [], f"topic = ? AND {KEY_IS_FREE}"
         if trouble.has_retried and topic_retry_ms is None:  # retries alternate with the other keys' events
             events = self._select_events(trouble.limit, ready, topic, 0, 0)
@@ -145,7 +145,7 @@ class Publisher:
         ]
         # After a failure the batches grow from one event again, which finds the refused one.
         limit, trouble.limit = trouble.limit, 1
-        if (refusal := self._publish(batch, topics, now)) is None:
+        if (refusal := self._publish_and_delete_events(batch, topics, now)) is None:
             trouble.limit = min(2 * limit, BATCH_EVENTS)
             if not held and limit == BATCH_EVENTS:
                 del self._troubles[topic]
@@ -172,12 +172,12 @@ class Publisher:
     ) -> tuple[dict[str, TopicInfo], dict[str, errors.KafkaError]]:
         """The topics that take events now, and the errors of the others. The producer's metadata can be minutes old."""
         cluster, topics, unavailable = self._client.cluster, {}, {}
-        self._producer.background.run(cluster.refresh(names, auto_create=True))
+        self._producer.background.run_and_wait(cluster.refresh(names, auto_create=True))
         for name in names:
             try:
-                topic = cluster.metadata.topic(name)
+                topic = cluster.metadata.require_topic(name)
                 for partition in range(len(topic.partitions) or 1):
-                    cluster.metadata.leader(name, partition)
+                    cluster.metadata.leader_id(name, partition)
                 self._check_min_insync_replicas(topic)
                 topics[name] = topic
             except errors.KafkaError as error:
@@ -191,14 +191,16 @@ class Publisher:
                     if config.name == "min.insync.replicas" and min(counts) < int(config.value or 1):
                         raise errors.NotEnoughReplicasError(f"a partition of {topic.name!r} is below {config.name}")
 
-    def _publish(self, batch: Sequence[Event], topics: dict[str, TopicInfo], now: int) -> BaseException | None:
+    def _publish_and_delete_events(
+        self, batch: Sequence[Event], topics: dict[str, TopicInfo], now: int
+    ) -> BaseException | None:
         """Publishes and deletes all events, or returns the reason why one of them or its topic is refused."""
         ids = [event.event_id for event in batch]
         select = (
             "SELECT event_id, event_key, event_value, headers FROM logeion_outbox "
             f"WHERE event_id IN ({placeholders(ids)})"
         )
-        contents = {event_id: parts for event_id, *parts in self._sql.run(select, *ids)}
+        contents = {event_id: parts for event_id, *parts in self._sql.execute(select, *ids)}
         try:
             with self._producer.transaction():
                 for event in batch:
@@ -252,7 +254,7 @@ class Publisher:
             f"UPDATE {self._sql.table_with_event_id_hint('logeion_outbox')} "
             f"SET error = ?, blocks = {column}, retry_ms = ?"
         )
-        self._sql.run(f"{hold} WHERE event_id IN ({placeholders(ids)})", reason[:2000], now + wait_ms, *ids)
+        self._sql.execute(f"{hold} WHERE event_id IN ({placeholders(ids)})", reason[:2000], now + wait_ms, *ids)
         log.error(
             "row %d of logeion_outbox%s cannot be published to %r. Later events of its %s wait. Next try in %d s: %s",
             first.id, f", like {len(ids) - 1} more," if ids[1:] else "", first.topic, column.removesuffix("_hash"),

@@ -22,7 +22,7 @@ class StoredRecord:
         self._handout, self._fetched = handout, _copy_record(fetched)
         self._unused: Record[Any, Any] | None = decoded
 
-    def decode(self) -> Record[Any, Any]:
+    def decode_fresh_copy(self) -> Record[Any, Any]:
         """A record that no earlier call has returned."""
         record, self._unused = self._unused, None
         return self._handout.decode_again(self.tp, _copy_record(self._fetched)) if record is None else record
@@ -35,7 +35,7 @@ def read_records(subscriber: Subscriber[Any, Any], most: int, timeout_s: float) 
     handout.mark_records_finished()
     if not handout.fill_batch(gathered, most):
         with subscriber.closing:
-            get_background_loop().run(subscriber.fill(timeout_s))
+            get_background_loop().run_and_wait(subscriber.fill(timeout_s))
         handout.fill_batch(gathered, most)
     handout.deliver_batch(gathered)
     return [

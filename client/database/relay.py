@@ -17,7 +17,7 @@ from typing import Any, Literal
 from logeion.wire import errors
 
 from .. import clock, instance
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..blocking.client import Client
 from .locks import Sweeper
 from .publisher import POLL_S, Publisher, Trouble, has_ready_events
@@ -26,7 +26,7 @@ from .sql import OUTAGE_S, Sql, run_with_reconnects
 LEASE_S = 10.0
 
 
-@checks_arguments
+@with_argument_checks
 def run_relay(
     client: Client, database: Any, *, until: Literal["end"] | None = None, stop: threading.Event | None = None
 ) -> None:
@@ -70,18 +70,18 @@ class Relay:
                         time.sleep(POLL_S)
                         yield False
             sweeper = Sweeper(sql)
-            while sweeper.step():
+            while sweeper.sweep_next_range():
                 yield True
         finally:
             # The connection may be lost. That error must not replace the reason for the end; the lease expires anyway.
             with contextlib.suppress(Exception):
-                sql.run("UPDATE logeion_outbox_relay SET relay = '' WHERE id = 1 AND relay = ?", self._name)
+                sql.execute("UPDATE logeion_outbox_relay SET relay = '' WHERE id = 1 AND relay = ?", self._name)
 
     def _acquire_or_renew_lease(self, sql: Sql) -> str | None:
         """Takes or renews the lease. Returns the outbox's id, or None while another relay has the lease."""
         self.progress.alive()
         select = "SELECT outbox_id, relay, heartbeat FROM logeion_outbox_relay"
-        while not (rows := sql.run(select)):
+        while not (rows := sql.execute(select)):
             sql.insert_or_lock("logeion_outbox_relay", "id", id=1, outbox_id=uuid.uuid4().hex, relay="", heartbeat=0)
         outbox_id, holder, heartbeat = rows[0]
         if self._seen[0] != rows[0]:
@@ -89,8 +89,8 @@ class Relay:
         if holder not in ("", self._name) and clock.now() - self._seen[1] < LEASE_S:
             return None
         renew = "UPDATE logeion_outbox_relay SET relay = ?, heartbeat = heartbeat + 1 WHERE id = 1 AND heartbeat = ?"
-        sql.run(renew, self._name, heartbeat)
-        return outbox_id if sql.run(select)[0][1] == self._name else None
+        sql.execute(renew, self._name, heartbeat)
+        return outbox_id if sql.execute(select)[0][1] == self._name else None
 
     def _publish_while_leased(self, sql: Sql, outbox_id: str) -> Iterator[bool]:
         """Publishes until the lease is lost."""
@@ -102,8 +102,8 @@ class Relay:
             renewed = clock.now()
             publisher, sweeper = Publisher(self._client, sql, producer, self._troubles), Sweeper(sql)
             while True:
-                if has_worked := publisher.step():
-                    sweeper.step()
+                if has_worked := publisher.publish_next_batches():
+                    sweeper.sweep_next_range()
                 elif self._to_end and self._is_outbox_drained(sql):
                     return
                 else:
@@ -113,7 +113,7 @@ class Relay:
                     renewed = clock.now()
                     if self._acquire_or_renew_lease(sql) != outbox_id:
                         return
-                    sweeper.step()
+                    sweeper.sweep_next_range()
 
     def _is_outbox_drained(self, sql: Sql) -> bool:
         """Whether no event is ready. Raises the error of a topic that stays unavailable."""

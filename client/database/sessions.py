@@ -26,7 +26,7 @@ _writes: WeakKeyDictionary[Any, deque[Write]] = WeakKeyDictionary()
 _connections: WeakKeyDictionary[Any, WeakSet[Any]] = WeakKeyDictionary()
 
 
-def write_in_order(sql: Sql, write: Write, *, takes_lock: bool) -> None:
+def write_now_or_after_flush(sql: Sql, write: Write, *, takes_lock: bool) -> None:
     """Calls ``write`` now, unless it must follow a Session's pending changes or an earlier delayed write."""
     if isinstance(sql, AlchemySql) and sql.dialect != "sqlite":
         connection, session = sql.connection, sql.session
@@ -49,7 +49,7 @@ def _is_committing(connection: Any) -> bool:
     return bool(connection.dispatch.commit) and "_commit_impl" in callers
 
 
-def _listen(target: Any, listener: Callable[..., None], *events: str) -> None:
+def _add_event_listener(target: Any, listener: Callable[..., None], *events: str) -> None:
     for event in events:
         importlib.import_module("sqlalchemy.event").listen(target, event, listener)
 
@@ -57,9 +57,9 @@ def _listen(target: Any, listener: Callable[..., None], *events: str) -> None:
 def _watch_connection(connection: Any) -> None:
     if connection not in _writes:
         _writes[connection] = deque()
-        _listen(connection, _on_statement, "before_cursor_execute")
-        _listen(connection, _on_commit, "commit", "prepare_twophase", "commit_twophase")
-        _listen(connection, _on_rollback, "rollback", "rollback_savepoint", "rollback_twophase")
+        _add_event_listener(connection, _on_statement, "before_cursor_execute")
+        _add_event_listener(connection, _on_commit, "commit", "prepare_twophase", "commit_twophase")
+        _add_event_listener(connection, _on_rollback, "rollback", "rollback_savepoint", "rollback_twophase")
 
 
 def _watch_session(session: Any, connection: Any) -> None:
@@ -67,11 +67,11 @@ def _watch_session(session: Any, connection: Any) -> None:
         if getattr(session, "_flushing", True) and session.dispatch.after_flush_postexec:
             return  # SQLAlchemy may be iterating over these listeners, so the write waits for the commit
         _connections[session] = WeakSet()
-        _listen(session, _on_flush, "after_flush_postexec")
+        _add_event_listener(session, _on_flush, "after_flush_postexec")
     _connections[session].add(connection)
 
 
-def _run_writes(connection: Any) -> None:
+def _run_delayed_writes(connection: Any) -> None:
     writes, _writes[connection] = _writes[connection], deque()  # our own statements reach ``_on_statement`` too
     try:
         while writes:
@@ -87,17 +87,17 @@ def _on_statement(connection: Any, _cursor: object, statement: str, *_: object) 
         if (word := match[1].upper()) in ("ROLLBACK", "ABORT"):
             _on_rollback(connection)
         elif word not in _ROW_STATEMENTS or _NEEDS_EVENTS.search(statement):
-            _run_writes(connection)
+            _run_delayed_writes(connection)
 
 
 def _on_flush(session: Any, _context: object) -> None:
     for connection in _connections[session]:
-        _run_writes(connection)
+        _run_delayed_writes(connection)
 
 
 def _on_commit(connection: Any, *_: object) -> None:
     try:
-        _run_writes(connection)
+        _run_delayed_writes(connection)
     except BaseException:
         # SQLAlchemy sends no ROLLBACK after a failed commit. The connection's next user would commit without the event.
         _on_rollback(connection)

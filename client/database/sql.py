@@ -64,7 +64,7 @@ class Sql:
         self.dialect: str = known[0]
         self._mark = "?" if self.dialect == "sqlite" else "%s"
 
-    def run(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
+    def execute(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
         """Runs the statement, and returns its rows."""
         with contextlib.closing(self.connection.cursor()) as cursor:
             cursor.execute(statement.replace("?", self._mark), values)
@@ -82,7 +82,7 @@ class Sql:
     def require_table(self, table: str) -> None:
         """Raises ConfigError if the table is missing."""
         try:
-            self.run(f"SELECT 1 FROM {table} WHERE 1 = 0")
+            self.execute(f"SELECT 1 FROM {table} WHERE 1 = 0")
         except Exception as error:
             if NO_TABLE.intersection(database_error_codes(error)) or re.search(
                 "no such table|does not exist", str(error)
@@ -103,7 +103,7 @@ class Sql:
         if column := key.partition(",")[0]:
             conflict = "ON DUPLICATE KEY UPDATE" if self.dialect == "mysql" else f"ON CONFLICT ({key}) DO UPDATE SET"
             statement += f" {conflict} {column} = {table}.{column}"
-        self.run(statement, *row.values())
+        self.execute(statement, *row.values())
 
     def delete_by_event_ids(self, table: str, ids: Sequence[str]) -> None:
         """Deletes the rows with these values in the unique column ``event_id``."""
@@ -112,9 +112,9 @@ class Sql:
             if self.dialect == "mysql":  # for a long list after IN, MariaDB's DELETE ignores FORCE INDEX
                 wanted = " UNION ALL ".join(["SELECT ? AS wanted"] * len(some))
                 rows = f"({wanted}) ids STRAIGHT_JOIN {self.table_with_event_id_hint(table)} ON event_id = wanted"
-                self.run(f"{MYSQL_DELETE} {table} FROM {rows}", *some)
+                self.execute(f"{MYSQL_DELETE} {table} FROM {rows}", *some)
             else:
-                self.run(f"DELETE FROM {table} WHERE event_id IN ({placeholders(some)})", *some)
+                self.execute(f"DELETE FROM {table} WHERE event_id IN ({placeholders(some)})", *some)
 
     def table_with_event_id_hint(self, table: str) -> str:
         """The table, for a statement that changes rows by their ``event_id``."""
@@ -134,7 +134,7 @@ class Sql:
         if not self._is_autocommit(driver):
             return True
         if self.dialect == "postgresql":
-            self.run("SELECT 1")  # psycopg2's `with connection` sends BEGIN only with the first statement
+            self.execute("SELECT 1")  # psycopg2's `with connection` sends BEGIN only with the first statement
             return bool(driver.info.transaction_status if hasattr(driver, "info") else driver.is_in_transaction())
         try:
             with self.guard_open_transaction():  # mysqlclient does not tell whether BEGIN was sent
@@ -172,19 +172,19 @@ class Sql:
     def read_committed_isolation(self) -> Iterator[None]:
         """A block that sees no uncommitted rows. PostgreSQL never shows any."""
         levels = "SHOW SESSION VARIABLES WHERE Variable_name IN ('tx_isolation', 'transaction_isolation')"
-        if self.dialect == "mysql" and "UNCOMMITTED" in str(self.run(levels)):
+        if self.dialect == "mysql" and "UNCOMMITTED" in str(self.execute(levels)):
             change, during, after = "SET SESSION TRANSACTION ISOLATION LEVEL READ", "COMMITTED", "UNCOMMITTED"
-        elif self.dialect == "sqlite" and self.run("PRAGMA read_uncommitted") == [(1,)]:
+        elif self.dialect == "sqlite" and self.execute("PRAGMA read_uncommitted") == [(1,)]:
             change, during, after = "PRAGMA read_uncommitted =", "0", "1"
         else:
             yield
             return
-        self.run(f"{change} {during}")
+        self.execute(f"{change} {during}")
         try:
             yield
         finally:
             with contextlib.suppress(Exception):  # the connection is lost, or else may go back to a pool
-                self.run(f"{change} {after}")
+                self.execute(f"{change} {after}")
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
@@ -200,10 +200,10 @@ class Sql:
     @contextlib.contextmanager
     def guard_open_transaction(self) -> Iterator[None]:
         """A block of the application's code. Raises TransactionEndedError."""
-        self.run("SAVEPOINT logeion")
+        self.execute("SAVEPOINT logeion")
         yield
         try:
-            self.run("RELEASE SAVEPOINT logeion")
+            self.execute("RELEASE SAVEPOINT logeion")
         except Exception as error:
             if NO_SAVEPOINT.intersection(database_error_codes(error)) or re.search(
                 "no such savepoint|does not exist", str(error)
@@ -263,7 +263,7 @@ class AlchemySql(Sql):
         self.session: Any = session
         self._autocommit = False
 
-    def run(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
+    def execute(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
         numbers = itertools.count()
         text = importlib.import_module("sqlalchemy").text(re.sub(r"\?", lambda _: f":p{next(numbers)}", statement))
         result = self.connection.execute(text, {f"p{number}": value for number, value in enumerate(values)})

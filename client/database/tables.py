@@ -49,6 +49,6 @@ def create_tables(connection: Any) -> None:
     serial, binary, options = TYPES[sql.dialect]
     for name, columns in TABLES.items():
         # Connector/Python can raise MySQL's warning that the table exists.
-        if sql.dialect == "mysql" and (name,) in sql.run(f"SHOW TABLES LIKE '{name}'"):
+        if sql.dialect == "mysql" and (name,) in sql.execute(f"SHOW TABLES LIKE '{name}'"):
             continue
-        sql.run(f"CREATE TABLE IF NOT EXISTS {name} ({columns.format(serial=serial, bytes=binary)}) {options}")
+        sql.execute(f"CREATE TABLE IF NOT EXISTS {name} ({columns.format(serial=serial, bytes=binary)}) {options}")

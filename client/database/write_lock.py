@@ -22,7 +22,7 @@ class WriteLockSchedule:
         if now - self._released_at >= PAUSE_S:
             self._pause_at = (now // PERIOD_S + 1) * PERIOD_S
 
-    def on_locked(self, now: float) -> None:
+    def on_lock_acquired(self, now: float) -> None:
         """The transaction has the lock. If it has waited until a pause, it gives the lock back unused."""
         end = now - now % PERIOD_S + PAUSE_S
         self._yields_until = end if now < end and now - self._began_at > WAIT_MIN_S else None

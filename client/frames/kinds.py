@@ -36,17 +36,17 @@ _WIDER = {frozenset(("int", "float")): FLOAT} | {
 }
 
 
-def collection_kind(name: str, item: Kind) -> Kind:
+def collection_column_type(name: str, item: Kind) -> Kind:
     """A "list", or a "map" with keys of text."""
     return Kind(name, {"": item})
 
 
-def decimal_kind(precision: int, scale: int) -> Kind:
+def decimal_column_type(precision: int, scale: int) -> Kind:
     """A decimal; text if it has more digits than data frames hold."""
     return Kind("decimal", precision=precision, scale=scale) if 0 < precision <= DIGITS_MAX else TEXT
 
 
-def merge_kinds(kinds: Iterable[Kind]) -> Kind:
+def merge_column_types(kinds: Iterable[Kind]) -> Kind:
     """The type that holds the values of all these types. Types that have nothing in common become JSON text."""
     return functools.reduce(_merge_two_kinds, kinds, NULL)
 
@@ -60,7 +60,7 @@ def _merge_two_kinds(first: Kind, second: Kind) -> Kind:
         return _WIDER.get(frozenset((first.name, second.name)), JSON)
     if first.name == "decimal":
         scale = max(first.scale, second.scale)
-        return decimal_kind(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
+        return decimal_column_type(max(first.precision - first.scale, second.precision - second.scale) + scale, scale)
     names = first.parts | second.parts
     return Kind(
         first.name,

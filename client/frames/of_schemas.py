@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, cast
 
 from logeion.schemas import Schema
-from logeion.schemas.avro.logical import to_text
+from logeion.schemas.avro.logical import format_logical_value
 from logeion.schemas.avro.reading import is_ambiguous_union
 from logeion.schemas.avro.types import Type
 
 from . import kinds
-from .kinds import JSON, NULL, Kind, Path, collection_kind, merge_kinds
+from .kinds import JSON, NULL, Kind, Path, collection_column_type, merge_column_types
 
 if TYPE_CHECKING:
     from logeion.schemas.avro.schema import AvroSchema
@@ -53,7 +53,7 @@ _PROTOBUF_KINDS = _index_kinds_by_name(
 )
 
 
-def kind_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None, payload: bytes | None = None) -> Kind:
+def column_type_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None, payload: bytes | None = None) -> Kind:
     """``indexes`` lead to a Protobuf message. Without them, each message counts that is no part of another one.
 
     Raises SchemaError.
@@ -64,12 +64,12 @@ def kind_of_schema(schema: Schema, indexes: tuple[int, ...] | None = None, paylo
         return _kind_of_json_schema([cast("JsonSchema", schema).root], Path())
     file = cast("ProtobufSchema", schema)
     if indexes is not None:
-        return kind_of_message(file.message_descriptor(indexes, payload), Path())
+        return column_type_of_protobuf(file.message_descriptor(indexes, payload), Path())
     messages = [file.message_descriptor(path) for path in file.record_index_paths()]
     parts = {name for message in messages for name in _referenced_message_names(message) if name != message.full_name}
     outermost = [message for message in messages if message.containing_type is None and message.full_name not in parts]
     path = Path()
-    return merge_kinds(kind_of_message(message, path) for message in outermost or messages[:1])
+    return merge_column_types(column_type_of_protobuf(message, path) for message in outermost or messages[:1])
 
 
 def _kind_of_avro_type(node: Type, path: Path) -> Kind:
@@ -77,17 +77,19 @@ def _kind_of_avro_type(node: Type, path: Path) -> Kind:
         branches = {
             branch.branch_name: _kind_of_avro_type(branch, path) for branch in node.inner if branch.kind != "null"
         }
-        return Kind("struct", branches) if is_ambiguous_union(node) else merge_kinds(branches.values())
+        return Kind("struct", branches) if is_ambiguous_union(node) else merge_column_types(branches.values())
     if (inner := path.descend_into(node)) is None:
         return JSON
     if node.kind == "record":
         return Kind("struct", {name: _kind_of_avro_type(field.type, inner) for name, field in node.fields.items()})
     if node.kind in ("array", "map"):
-        return collection_kind("list" if node.kind == "array" else "map", _kind_of_avro_type(node.inner[0], inner))
-    if to_text(node, 0 if node.kind in ("int", "long") else bytes(min(node.size, 16))) is None:
+        return collection_column_type(
+            "list" if node.kind == "array" else "map", _kind_of_avro_type(node.inner[0], inner)
+        )
+    if format_logical_value(node, 0 if node.kind in ("int", "long") else bytes(min(node.size, 16))) is None:
         return AVRO_KINDS[node.kind]  # it has no logical type, or one that is not valid here
     if node.properties["logicalType"] == "decimal":
-        return kinds.decimal_kind(node.properties["precision"], node.properties.get("scale", 0))
+        return kinds.decimal_column_type(node.properties["precision"], node.properties.get("scale", 0))
     return AVRO_KINDS[node.properties["logicalType"]]
 
 
@@ -117,7 +119,7 @@ def _kind_of_json_schema(nodes: list[Node], path: Path) -> Kind:
             found.append(next((_JSON_FORMATS[p.format] for p in parts if p.format in _JSON_FORMATS), kinds.TEXT))
         elif name == "array":
             items = [] if keyword_values("prefixItems") else keyword_values("items")
-            found.append(collection_kind("list", _kind_of_json_schema(items, inner)) if items else JSON)
+            found.append(collection_column_type("list", _kind_of_json_schema(items, inner)) if items else JSON)
         elif name != "object":
             found.append(_JSON_KINDS[name])
         elif fields := [field for properties in keyword_values("properties") for field in properties]:
@@ -131,13 +133,13 @@ def _kind_of_json_schema(nodes: list[Node], path: Path) -> Kind:
                 if keyword_values("patternProperties")
                 else _kind_of_json_schema(keyword_values("additionalProperties"), inner)
             )
-            found.append(JSON if item in (JSON, NULL) else collection_kind("map", item))
+            found.append(JSON if item in (JSON, NULL) else collection_column_type("map", item))
     # Beside a type, the options only restrict the values. But they may name further fields.
     found += [option for option in options if not names or option.name == "struct"]
-    return merge_kinds(found) if found else JSON
+    return merge_column_types(found) if found else JSON
 
 
-def kind_of_message(message: Any, path: Path) -> Kind:
+def column_type_of_protobuf(message: Any, path: Path) -> Kind:
     """The type of a Protobuf message, by its descriptor."""
     if message.full_name in _PROTOBUF_KINDS:
         return _PROTOBUF_KINDS[message.full_name]
@@ -153,12 +155,12 @@ def _kind_of_protobuf_field(field: Any, path: Path) -> Kind:
 
     message = field.message_type
     if message is not None and message.GetOptions().map_entry:
-        return collection_kind("map", _kind_of_protobuf_field(message.fields_by_name["value"], path))
+        return collection_column_type("map", _kind_of_protobuf_field(message.fields_by_name["value"], path))
     path.descend_into(field)  # counts the column
-    kind = _PROTOBUF_KINDS[field_type_name(field)] if message is None else kind_of_message(message, path)
+    kind = _PROTOBUF_KINDS[field_type_name(field)] if message is None else column_type_of_protobuf(message, path)
     # The library's old releases have only ``label``, and the new ones only ``is_repeated``.
     repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
-    return collection_kind("list", kind) if repeated else kind
+    return collection_column_type("list", kind) if repeated else kind
 
 
 def _referenced_message_names(message: Any) -> Iterator[str]:

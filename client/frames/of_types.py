@@ -15,26 +15,37 @@ import msgspec
 from logeion.wire.errors import ConfigError
 
 from ..codecs.shapes import scalar_shape
-from .kinds import DURATION, JSON, NULL, TAG, TEXT, Kind, Path, collection_kind, decimal_kind, merge_kinds
+from .kinds import (
+    DURATION,
+    JSON,
+    NULL,
+    TAG,
+    TEXT,
+    Kind,
+    Path,
+    collection_column_type,
+    decimal_column_type,
+    merge_column_types,
+)
 from .of_schemas import AVRO_KINDS
 
 _WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
 _LISTS = (list, set, frozenset, abc.Sequence, abc.MutableSequence, abc.Set, abc.MutableSet, abc.Collection)
 
 
-def kind_of_type(hint: Any, path: Path, notes: tuple[Any, ...] = ()) -> Kind:
+def column_type_of_hint(hint: Any, path: Path, notes: tuple[Any, ...] = ()) -> Kind:
     """``notes`` are the further arguments of ``Annotated``. A type without fixed parts becomes JSON text."""
     origin, arguments = get_origin(hint), get_args(hint)
     if origin in _WRAPPERS:
-        return kind_of_type(arguments[0], path, (*notes, *arguments[1:]))
+        return column_type_of_hint(arguments[0], path, (*notes, *arguments[1:]))
     if hasattr(hint, "__supertype__"):
-        return kind_of_type(hint.__supertype__, path, notes)
+        return column_type_of_hint(hint.__supertype__, path, notes)
     if origin in (Union, UnionType):
-        return merge_kinds(kind_of_type(branch, path, notes) for branch in arguments)
+        return merge_column_types(column_type_of_hint(branch, path, notes) for branch in arguments)
     if origin is Literal:
-        return merge_kinds(kind_of_type(type(choice), path) for choice in arguments)
+        return merge_column_types(column_type_of_hint(type(choice), path) for choice in arguments)
     if isinstance(hint, enum.EnumType):
-        return merge_kinds(kind_of_type(type(member.value), path) for member in list[Any](hint))
+        return merge_column_types(column_type_of_hint(type(member.value), path) for member in list[Any](hint))
     if hint is timedelta or hint is msgspec.UnsetType:
         return DURATION if hint is timedelta else NULL
     try:
@@ -43,17 +54,17 @@ def kind_of_type(hint: Any, path: Path, notes: tuple[Any, ...] = ()) -> Kind:
         return TEXT  # a Decimal that states its digits, but not its places
     if scalar is not None:
         if scalar.logical == "decimal":
-            return decimal_kind(scalar.precision, scalar.scale)
+            return decimal_column_type(scalar.precision, scalar.scale)
         return AVRO_KINDS[scalar.logical or scalar.avro]
     if (inner := path.descend_into(hint)) is None:
         return JSON
     if type(hint).__name__ == "TypeAliasType":
-        return kind_of_type(hint.__value__, inner, notes)
+        return column_type_of_hint(hint.__value__, inner, notes)
     if arguments and (origin in _LISTS or (origin is tuple and arguments[1:] == (...,))):
-        return collection_kind("list", kind_of_type(arguments[0], inner))
+        return collection_column_type("list", column_type_of_hint(arguments[0], inner))
     if arguments and origin in (dict, abc.Mapping, abc.MutableMapping):
-        item = kind_of_type(arguments[1], inner)
-        return JSON if item == JSON else collection_kind("map", item)
+        item = column_type_of_hint(arguments[1], inner)
+        return JSON if item == JSON else collection_column_type("map", item)
     return _kind_of_class(hint, inner)
 
 
@@ -75,4 +86,4 @@ def _kind_of_class(hint: Any, path: Path) -> Kind:
         hints = typing.get_type_hints(named, include_extras=True)
     else:
         return JSON
-    return Kind("struct", tag | {name: kind_of_type(inner, path) for name, inner in hints.items()})
+    return Kind("struct", tag | {name: column_type_of_hint(inner, path) for name, inner in hints.items()})

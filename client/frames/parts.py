@@ -19,9 +19,9 @@ from ..registry.errands import put_with_eviction
 from ..registry.readers import Readers, SchemaNeededError
 from ..topics import ReadPart, Topic
 from .cells import Convert, build_cell_converter
-from .kinds import BYTES, Kind, Path, find_incompatible_column, merge_kinds
-from .of_schemas import kind_of_message, kind_of_schema
-from .of_types import kind_of_type
+from .kinds import BYTES, Kind, Path, find_incompatible_column, merge_column_types
+from .of_schemas import column_type_of_protobuf, column_type_of_schema
+from .of_types import column_type_of_hint
 
 # Runs a coroutine on the cluster's loop, and waits for its result.
 Run = Callable[[Coroutine[Any, Any, Any]], Any]
@@ -70,7 +70,7 @@ def _decoder_from_topic_type(cluster: Cluster, run: Run, topic: Topic[Any, Any],
     if codec is not None and codec.source.format == "PROTOBUF":
         kind, cell = _protobuf_kind_and_converter(hint)
     else:
-        kind = kind_of_type(hint, Path())
+        kind = column_type_of_hint(hint, Path())
         cell = build_cell_converter(kind)
     if codec is None:
         decode = topic.decode_key if part == "key" else topic.decode_value
@@ -78,23 +78,23 @@ def _decoder_from_topic_type(cluster: Cluster, run: Run, topic: Topic[Any, Any],
     readers = Readers(cluster)
     by_schema = readers.key_or_value_decoder(part, codec)
 
-    def read(data: bytes, headers: Headers) -> Any:
+    def decode_cell(data: bytes, headers: Headers) -> Any:
         while True:
             try:
                 return cell(by_schema(data, headers))
             except SchemaNeededError as needed:
                 run(readers.fetch_schema(needed))
 
-    return Part(kind, read)
+    return Part(kind, decode_cell)
 
 
 def _protobuf_kind_and_converter(hint: Any) -> tuple[Kind, Convert]:
-    from logeion.schemas.protobuf.schema import as_json
+    from logeion.schemas.protobuf.schema import message_to_json_value
 
     message = next(each for each in (hint, *get_args(hint)) if hasattr(each, "DESCRIPTOR"))
-    kind = kind_of_message(message.DESCRIPTOR, Path())
+    kind = column_type_of_protobuf(message.DESCRIPTOR, Path())
     cell = build_cell_converter(kind)
-    return kind, lambda value: cell(as_json(value))
+    return kind, lambda value: cell(message_to_json_value(value))
 
 
 async def _fetch_schema_versions(
@@ -105,13 +105,15 @@ async def _fetch_schema_versions(
     for subject in subjects:
         path = f"{subject_path(subject)}/versions"
         try:
-            numbers = await registry.call("GET", f"{path}?deleted=true", list[int])
+            numbers = await registry.request_with_retries("GET", f"{path}?deleted=true", list[int])
         except (NoRegistryError, RegistryError) as error:
             if must_exist or (isinstance(error, RegistryError) and error.code != NO_SUBJECT):
                 raise
             continue
         for number in sorted(numbers):
-            stored = await registry.call("GET", f"{path}/{number}?deleted=true&format=serialized", Stored)
+            stored = await registry.request_with_retries(
+                "GET", f"{path}/{number}?deleted=true&format=serialized", Stored
+            )
             sources[stored.id] = await registry.resolve_references(stored)
     return sources
 
@@ -123,7 +125,7 @@ class _Registered:
         self._registry, self._run = registry, run
         self._header = KEY_HEADER if part == "key" else VALUE_HEADER
         self._versions = {schema_id: parse_registry_schema(source) for schema_id, source in sources.items()}
-        self._kind = merge_kinds(map(kind_of_schema, self._versions.values()))
+        self._kind = merge_column_types(map(column_type_of_schema, self._versions.values()))
         self._cell = build_cell_converter(self._kind)
         # Other schemas that records name, and the decoder of each schema's message. A text says why there is none.
         self._others: dict[int | str, Schema | str] = {}
@@ -140,7 +142,7 @@ class _Registered:
             put_with_eviction(self._others, schema_id, schema := self._fetch_unlisted_schema(schema_id))
         if isinstance(schema, str):
             raise ValueError(schema)
-        payload, indexes = framed.payload_and_indexes(schema.format, schema.index_paths)
+        payload, indexes = framed.payload_and_indexes(schema.format, schema.message_index_paths)
         key = schema_id, indexes, schema.candidate_record_names(indexes, payload)[0] if len(indexes) > 1 else None
         if (decode := self._decoders.get(key)) is None:
             put_with_eviction(
@@ -168,7 +170,7 @@ class _Registered:
         self, schema_id: int | str, schema: Schema, indexes: tuple[int, ...], payload: bytes
     ) -> Callable[[bytes], Any] | str:
         lacking = find_incompatible_column(
-            merge_kinds([self._kind, kind_of_schema(schema, indexes, payload)]), self._kind
+            merge_column_types([self._kind, column_type_of_schema(schema, indexes, payload)]), self._kind
         )
         if lacking is None:
             return partial(schema.decode, indexes=indexes)

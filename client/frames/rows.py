@@ -13,7 +13,7 @@ from ..positions import TopicPartition
 from ..topics import DecodeError
 from .cells import MisfitError
 from .for_pandas import NestedIntegers, with_nullable_integers
-from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection_kind
+from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection_column_type
 from .parts import Part
 
 _SCALARS = {
@@ -34,7 +34,7 @@ _SCALARS = {
     "duration": pa.duration("us"),
     "timestamp": pa.timestamp("ms", "UTC"),
 }
-_HEADERS = collection_kind("list", Kind("struct", {"name": TEXT, "value": BYTES}))
+_HEADERS = collection_column_type("list", Kind("struct", {"name": TEXT, "value": BYTES}))
 _OF_BAD_RECORDS = {"_error": TEXT, "_raw_key": BYTES, "_raw_value": BYTES}
 
 

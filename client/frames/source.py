@@ -94,7 +94,7 @@ async def read_chunks(
     at, size = span.start, 0
     while at < span.end:
         try:
-            async for header, batch, shown in scan.batches(at, span.end):
+            async for header, batch, shown in scan.iter_batches(at, span.end):
                 if shown:
                     verify_crc(batch, header)
                 for record in decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) if shown else ():

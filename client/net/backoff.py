@@ -38,7 +38,7 @@ class Backoff:
         self._failures: dict[Address, _Failure] = {}
         self._has_reached = False
 
-    def wait_s(self, address: Address, now: float) -> float:
+    def seconds_until_retry(self, address: Address, now: float) -> float:
         """How many seconds to wait before connecting to this address."""
         known = self._failures.get(address)
         return 0.0 if known is None else max(known.next_at - now, 0.0)

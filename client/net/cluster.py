@@ -18,7 +18,7 @@ from ..forks import not_picklable_error, register_for_fork, used_after_fork_erro
 from ..permissions import add_missing_permission
 from ..profiles import merge_with_profile
 from ..security import PLAINTEXT, Security
-from ..settings import ClientSettings, cluster_settings
+from ..settings import ClientSettings, to_cluster_arguments
 from .addresses import Address, parse_bootstrap
 from .backoff import Backoff
 from .connection import Connection
@@ -265,10 +265,10 @@ class Cluster:
                     return
 
     async def topic(self, name: str, *, auto_create: bool = False, fresh: bool = False) -> TopicInfo:
-        """The topic, from known metadata unless ``fresh``. Raises the broker's error (see ``Metadata.topic``)."""
+        """The topic, from known metadata unless ``fresh``. Raises the broker's error (see ``Metadata.require_topic``)."""
         if fresh or name not in self.metadata.topics:
             await self.refresh((name,), auto_create=auto_create)
-        return self.metadata.topic(name)
+        return self.metadata.require_topic(name)
 
     async def connection(self, node: int, purpose: str = "") -> Connection:
         """Internal: the connection to this broker; opens it if necessary. Raises ConnectError."""
@@ -307,7 +307,7 @@ class Cluster:
         wanted += [(address, address, "bootstrap") for address in self.bootstrap if address not in named]
         now = clock.now()
         wanted = [broker for broker in wanted if broker[0] not in had]
-        wanted.sort(key=lambda broker: self._backoff.wait_s(broker[1], now))
+        wanted.sort(key=lambda broker: self._backoff.seconds_until_retry(broker[1], now))
         try:
             return await self._connect_to_first_reachable(wanted)
         except ConnectError:
@@ -374,7 +374,7 @@ class Cluster:
                 continue
             self._trying[address] = cast("asyncio.Task[Connection]", asyncio.current_task())
             try:
-                wait_s = self._backoff.wait_s(address, clock.now())
+                wait_s = self._backoff.seconds_until_retry(address, clock.now())
                 await clock.sleep(min(wait_s, TOLD_S))
                 if wait_s > TOLD_S:
                     raise _with_address_origin(trouble, learned_from)
@@ -475,7 +475,7 @@ def build_standalone_cluster(settings: dict[str, Any]) -> Cluster:
 
     Removes the cluster's own settings from ``settings``, which are already validated. Raises ConfigError.
     """
-    bootstrap, options = cluster_settings(merge_with_profile(settings))
+    bootstrap, options = to_cluster_arguments(merge_with_profile(settings))
     cluster = Cluster(bootstrap, **options)
     for name in ClientSettings.__annotations__:
         if name != "request_timeout_ms":

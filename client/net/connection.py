@@ -59,7 +59,7 @@ THROTTLE_MAX_S = 60.0
 RENEW_AFTER, RENEW_S = 0.85, 60.0
 
 
-def throttle_s(api_key: int, version: int, body: Struct) -> float:
+def throttle_delay_s(api_key: int, version: int, body: Struct) -> float:
     """For how many seconds this answer asks the client to send nothing.
 
     >>> from logeion.wire.apis import MetadataResponse
@@ -141,7 +141,7 @@ class Connection(asyncio.BufferedProtocol):
             hint = _connect_failure_hint(socket.gaierror(), address, learned_from)
             raise ConnectError(str(address), learned_from, "this is not a valid host name", hint) from cause
         try:
-            if (tls := security.tls) is not None:
+            if (tls := security.current_tls_context) is not None:
                 await connection._start_tls(tls, timeout_s)
             await connection._negotiate_api_versions(timeout_s)
             connection._login = security.login
@@ -155,9 +155,11 @@ class Connection(asyncio.BufferedProtocol):
             raise ConnectError(str(address), learned_from, said(cause), "check the issuer of the tokens") from cause
         except (ConnectionLostError, DeadlineError, WireError, OSError) as cause:
             connection.close()
-            hint = f"check that a Kafka listener {'with' if security.tls else 'without'} TLS is at this port"
+            hint = f"check that a Kafka listener {'with' if security.current_tls_context else 'without'} TLS is at this port"
             hint += (
-                ", and whether it wants another client certificate" if security.tls else ", or set security_protocol"
+                ", and whether it wants another client certificate"
+                if security.current_tls_context
+                else ", or set security_protocol"
             )
             why = f"no broker answers there: {said(cause) or type(cause).__name__}"
             raise ConnectError(str(address), learned_from, why, hint) from cause
@@ -189,7 +191,7 @@ class Connection(asyncio.BufferedProtocol):
         codes inside the answer.
         """
         if by_id and api_key in self._takes_ids:
-            return await self._send(api_key, LAST_BY_NAME[api_key] + 1, body, timeout_s)
+            return await self._send_request(api_key, LAST_BY_NAME[api_key] + 1, body, timeout_s)
         return await self.send(api_key, body, timeout_s=timeout_s)
 
     def send(
@@ -200,11 +202,11 @@ class Connection(asyncio.BufferedProtocol):
         ``newest`` limits the version of the request.
         """
         version = self.negotiated_version(api_key)
-        return self._send(api_key, version if newest is None else min(version, newest), body, timeout_s)
+        return self._send_request(api_key, version if newest is None else min(version, newest), body, timeout_s)
 
     def send_without_response(self, api_key: int, body: Struct) -> None:
         """Sends a request that gets no answer: a Produce with acks=0."""
-        self._write(api_key, self.negotiated_version(api_key), body)
+        self._write_request(api_key, self.negotiated_version(api_key), body)
 
     def negotiated_version(self, api_key: int) -> int:
         """The version of this API that the connection uses. Raises UnsupportedVersionError."""
@@ -216,7 +218,7 @@ class Connection(asyncio.BufferedProtocol):
         return version
 
     @property
-    def in_flight(self) -> int:
+    def in_flight_count(self) -> int:
         """The number of requests without an answer."""
         return len(self._waiting)
 
@@ -334,7 +336,7 @@ class Connection(asyncio.BufferedProtocol):
 
     async def _authenticate(self, timeout_s: float) -> None:
         def send_sasl_request(api_key: int, body: Struct) -> asyncio.Future[Struct]:
-            return self._send(api_key, self.negotiated_version(api_key), body, timeout_s, ahead=True)
+            return self._send_request(api_key, self.negotiated_version(api_key), body, timeout_s, ahead=True)
 
         if self._login is not None and (session_s := await authenticate(send_sasl_request, self._login, self._peer)):
             self._renew_at = clock.now() + session_s * RENEW_AFTER
@@ -419,12 +421,12 @@ class Connection(asyncio.BufferedProtocol):
                 waiting.answer.set_exception(lost)
             self._close_with_error(lost)
             return
-        if wait_s := throttle_s(waiting.api_key, version, body):
-            self._throttle(wait_s)
+        if wait_s := throttle_delay_s(waiting.api_key, version, body):
+            self._hold_requests_for_throttle(wait_s)
         if not waiting.answer.done():
             waiting.answer.set_result(body)
 
-    def _throttle(self, wait_s: float) -> None:
+    def _hold_requests_for_throttle(self, wait_s: float) -> None:
         until = clock.now() + wait_s
         if self.closed or until <= self._throttled_until:
             return
@@ -462,11 +464,11 @@ class Connection(asyncio.BufferedProtocol):
             for callback in writers:
                 callback()
 
-    def _send(
+    def _send_request(
         self, api_key: int, version: int, body: Struct, timeout_s: float, *, ahead: bool = False
     ) -> asyncio.Future[Struct]:
         """``ahead``: the request passes those that are held back."""
-        correlation_id = self._write(api_key, version, body, ahead)
+        correlation_id = self._write_request(api_key, version, body, ahead)
         answer: asyncio.Future[Struct] = self._loop.create_future()
         timeout_s = max(timeout_s, 0.001)
         leaves = clock.now() if self._release_timer is None else self._throttled_until
@@ -479,7 +481,7 @@ class Connection(asyncio.BufferedProtocol):
             self._held_requests += bool(self._held)
         return answer
 
-    def _write(self, api_key: int, version: int, body: Struct, ahead: bool = False) -> int:
+    def _write_request(self, api_key: int, version: int, body: Struct, ahead: bool = False) -> int:
         transport = self._transport
         if self.closed or transport is None:
             raise ConnectionLostError(f"the connection to {self._peer} is closed")
@@ -530,9 +532,9 @@ class Connection(asyncio.BufferedProtocol):
 
     async def _negotiate_api_versions(self, timeout_s: float) -> None:
         request = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
-        answer = await self._send(API_VERSIONS, APIS[API_VERSIONS].max_version, request, timeout_s)
+        answer = await self._send_request(API_VERSIONS, APIS[API_VERSIONS].max_version, request, timeout_s)
         if cast(ApiVersionsResponse, answer).error_code == UNSUPPORTED_VERSION:
-            answer = await self._send(API_VERSIONS, 0, request, timeout_s)
+            answer = await self._send_request(API_VERSIONS, 0, request, timeout_s)
         spoken = cast(ApiVersionsResponse, answer)
         if spoken.error_code:
             raise for_code(spoken.error_code)(f"{self.address} refused ApiVersions")

@@ -78,7 +78,7 @@ class Coordinator:
 
         async def send_once() -> Struct:
             try:
-                answer = await self._send(api_key, request, newest)
+                answer = await self._send_to_coordinator(api_key, request, newest)
                 raise_first_error([(answer.error_code, api)] if codes is None else codes(answer))
             except (ClientError, NotCoordinatorError, CoordinatorNotAvailableError):
                 self.node = -1
@@ -97,7 +97,7 @@ class Coordinator:
         group, transactional_id = getattr(request, "group_id", key), getattr(request, "transactional_id", key)
         return add_missing_permission(error, operation, topic=topics, group=group, transactional_id=transactional_id)
 
-    async def _send(self, api_key: int, request: Struct, newest: int | None) -> Any:
+    async def _send_to_coordinator(self, api_key: int, request: Struct, newest: int | None) -> Any:
         if self.node < 0:
             self.node = await find_coordinator(self._cluster, *self._key)
         connection = await self._cluster.connection(self.node, self._purpose)

@@ -95,7 +95,7 @@ class Metadata:
                 )
             self.topics[name] = TopicInfo(name, topic.topic_id, topic.is_internal, tuple(partitions))
 
-    def topic(self, name: str) -> TopicInfo:
+    def require_topic(self, name: str) -> TopicInfo:
         """The topic of this name. Raises the broker's error about the topic, or UnknownTopicOrPartitionError."""
         info = self.topics.get(name)
         if info is not None:
@@ -109,13 +109,13 @@ class Metadata:
             return not isinstance(self.failed.get(topic), errors.UnknownTopicOrPartitionError)
         return topic_id in ("", info.topic_id)
 
-    def leader(self, topic: str, partition: int) -> int:
+    def leader_id(self, topic: str, partition: int) -> int:
         """The node id of the partition's leader. Raises UnknownTopicOrPartitionError or LeaderNotAvailableError."""
         return self.leader_epoch_and_topic_id(topic, partition)[0]
 
     def leader_epoch_and_topic_id(self, topic: str, partition: int) -> tuple[int, int, str]:
-        """(the leader's node id, its leader epoch, the topic's id). Raises what ``leader`` raises."""
-        info = self.topic(topic)
+        """(the leader's node id, its leader epoch, the topic's id). Raises what ``leader_id`` raises."""
+        info = self.require_topic(topic)
         entry = info.partitions[partition] if 0 <= partition < len(info.partitions) else None
         if entry is None or entry.index != partition:  # a broker may leave partitions out
             entry = next((listed for listed in info.partitions if listed.index == partition), None)

@@ -70,7 +70,7 @@ class _Queue:
         self.gap = False
 
     @property
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         return self.open is None and not self.waiting and not self.again and not self.flying
 
     def pending_batches(self) -> list[OutgoingBatch]:
@@ -176,7 +176,7 @@ class Accumulator:
         self.records += 1
         return batch, len(batch.entries) - 1, closed
 
-    def close_batches(self, now: float, *, flush: bool = False) -> list[Slot]:
+    def close_lingered_batches(self, now: float, *, flush: bool = False) -> list[Slot]:
         """Closes the open batches that have lingered (``flush``: all) and returns their partitions.
 
         A batch that could not be sent yet stays open, so that batches get larger when the broker is slow.
@@ -254,7 +254,7 @@ class Accumulator:
         self._pop_next_batch(queue)
         if self.idempotent and batch.sequence < 0:
             if not queue.numbered:
-                self._begin_epoch(queue)
+                self._renew_producer_epoch_if_needed(queue)
             batch.sequence = queue.next_sequence
             queue.next_sequence = (batch.sequence + len(batch.entries)) % SEQUENCE_LIMIT
             queue.numbered += 1
@@ -385,7 +385,7 @@ class Accumulator:
                 self._fail_batch(queue, batch, _delivery_timeout_error(batch, self.delivery_timeout_s, trouble))
         return [batch for _, batch in expired]
 
-    def fail_all(self, error: LogeionError) -> None:
+    def fail_unsent_batches(self, error: LogeionError) -> None:
         """Fails all batches that are not in flight. Those in flight wait for their answers."""
         left = [
             (queue, batch)
@@ -423,11 +423,11 @@ class Accumulator:
         self._spent = False
 
     @property
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether no batch waits or is in flight."""
         return not self._active
 
-    def _begin_epoch(self, queue: _Queue) -> None:
+    def _renew_producer_epoch_if_needed(self, queue: _Queue) -> None:
         """Changes the partition's producer id or epoch if necessary. Only while none of its batches has a sequence."""
         if queue.identity != self._identity:
             queue.identity = self._identity
@@ -494,7 +494,7 @@ class Accumulator:
             queue.numbered -= 1
         self.used -= batch.size - BATCH_OVERHEAD
         batch.encoded = None
-        if queue.empty:
+        if queue.is_empty:
             self._active.pop((batch.topic, batch.partition), None)
         if not batch.done:
             self._complete_batch(batch)

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Protocol, cast
 from logeion.wire.errors import LogeionError
 
 from ..arguments import coerce_argument
-from ..telemetry import SENT, Span, error_type
+from ..telemetry import SENT, Span, error_type_label
 from .batches import Done, OutgoingBatch
 from .failures import Failures
 
@@ -30,7 +30,7 @@ class RecordMetadata(NamedTuple):
     """The record's timestamp; the broker's time if the topic uses LogAppendTime."""
 
 
-def record_metadata(batch: OutgoingBatch, index: int, timestamp_ms: int) -> RecordMetadata:
+def build_record_metadata(batch: OutgoingBatch, index: int, timestamp_ms: int) -> RecordMetadata:
     """The place of an acknowledged record."""
     if batch.parts:
         batch, index = batch.locate_record(index)
@@ -74,7 +74,7 @@ class Delivery:
         if batch.error is not None:
             batch.get_error_and_mark_seen(index)
             raise batch.error
-        return record_metadata(batch, index, self._timestamp_ms)
+        return build_record_metadata(batch, index, self._timestamp_ms)
 
     def add_done_callback(self, callback: Callable[[Delivery], object]) -> None:
         """Calls ``callback(delivery)`` once the record is done, or now if it already is.
@@ -139,7 +139,7 @@ def end_span_when_done(delivery: Delivery, span: Span) -> Delivery:
 
 def record_batch_outcome(failures: Failures, batch: OutgoingBatch) -> None:
     """Adds a batch that is acknowledged or has failed to the metrics, and a failed one to ``failures``."""
-    SENT.add(len(batch.entries), batch.topic, error_type(batch.error))
+    SENT.add(len(batch.entries), batch.topic, error_type_label(batch.error))
     if batch.error is not None:
         batch.failure = failures.add(batch.topic, batch.error, len(batch.entries))
 

@@ -45,7 +45,7 @@ class Failures:
                 self._schedule_logging(failure)
         return failure
 
-    def raise_unseen(self) -> None:
+    def raise_unseen_error(self) -> None:
         """With ``raises``, raises the first error that the program has not seen. Its note counts the other ones."""
         if self.raises and (unseen := self._unseen_failures()):
             error = unseen[0].error
@@ -56,7 +56,7 @@ class Failures:
 
     def report_remaining(self) -> None:
         """Raises or logs what is left at the producer's end."""
-        self.raise_unseen()
+        self.raise_unseen_error()
         self.log_now()
 
     def log_now(self) -> None:

@@ -14,7 +14,7 @@ from logeion.wire.compression import CODECS
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
 from .. import clock, telemetry
-from ..arguments import checks_arguments, coerce_argument
+from ..arguments import coerce_argument, with_argument_checks
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..instance import own_id
 from ..net.cluster import Cluster
@@ -41,7 +41,7 @@ from .sender import format_unsent_records as format_unsent_records
 from .transaction_accumulator import TransactionAccumulator
 from .transaction_requests import TransactionRequests
 from .transaction_sender import TransactionSender
-from .transaction_state import TransactionState, check_settings
+from .transaction_state import TransactionState, check_transaction_settings
 from .turns import Lines, Turn
 
 K = TypeVar("K")
@@ -61,7 +61,7 @@ class Producer:
 
     _traced = False  # Logeion's own records and copies keep their headers as they are
 
-    @checks_arguments
+    @with_argument_checks
     def __init__(
         self,
         cluster: Cluster,
@@ -125,7 +125,9 @@ class Producer:
                 cluster, self._accumulator, self._placement, acks=self._acks, request_timeout_s=timeout_s
             )
         else:
-            check_settings(transactional_id, transaction_timeout_ms, max_transaction_version, buffer["idempotent"])
+            check_transaction_settings(
+                transactional_id, transaction_timeout_ms, max_transaction_version, buffer["idempotent"]
+            )
             self.transaction_state = TransactionState(own_id(transactional_id))
             self._accumulator = batches = TransactionAccumulator(self.transaction_state, **buffer)
             requests = TransactionRequests(
@@ -160,7 +162,7 @@ class Producer:
         # After an error in the body its records are still flushed; after a cancellation, closing must not wait.
         await self.close(flush=kind is None or issubclass(kind, Exception))
 
-    @checks_arguments
+    @with_argument_checks
     async def prepare(self, topic: str | Topic[Any, Any], *, auto_create: bool = True) -> int:
         """Fetches the topic's metadata and registers its schemas, as ``send_nowait`` needs.
 
@@ -292,7 +294,7 @@ class Producer:
             return topic, value, key
         if isinstance(topic, Topic):
             if topic.schemas:
-                return topic.name, *self._registered.encode(topic, value, key)
+                return topic.name, *self._registered.encode_value_and_key(topic, value, key)
             value, key = topic.encode(value, key)  # faster than a star
             return topic.name, value, key
         if type(topic) is not str:
@@ -383,7 +385,7 @@ class Producer:
                 movable = count > 1
                 partition = self._current.get(topic, count)
                 if partition >= count:
-                    partition = self._sticky.partition(topic, count)
+                    partition = self._sticky.current_partition(topic, count)
             else:
                 partition = self._placement.by_key(key, count)
         elif not 0 <= (partition := partition if type(partition) is int else validate_partition(partition)) < count:
@@ -392,7 +394,7 @@ class Producer:
         if closed or not index:
             if movable and closed:
                 self._placement.on_batch_closed((topic, partition))
-                partition = self._sticky.partition(topic, count)
+                partition = self._sticky.current_partition(topic, count)
                 batch, index, _ = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock)
             self._sender.wake.set()
         return batch, index
@@ -433,7 +435,7 @@ class Producer:
         the program has not looked at.
         """
         await self._sender.flush()
-        self.failures.raise_unseen()
+        self.failures.raise_unseen_error()
 
     async def settle(self) -> None:
         """Internal: ``flush``, without raising a record's error."""
@@ -443,7 +445,7 @@ class Producer:
         """Internal: the topics of the unacknowledged records."""
         return self._sender.unsent_topics()
 
-    @checks_arguments
+    @with_argument_checks
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.
 

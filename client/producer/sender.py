@@ -33,7 +33,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import ONE_LOOP, Cluster
 from ..net.connection import Connection
 from ..net.retries import backoff_s, retry_advice
-from ..permissions import Permission, add_missing_permission, add_permission
+from ..permissions import Permission, add_missing_permission, error_with_required_permission
 from .accumulator import Accumulator, OutgoingBatch, Slot
 from .failures import CAUSES, Failures
 from .placement import Placement
@@ -181,7 +181,9 @@ class Sender:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        self._accumulator.fail_all(ClosedError("the producer was closed before this record was acknowledged"))
+        self._accumulator.fail_unsent_batches(
+            ClosedError("the producer was closed before this record was acknowledged")
+        )
         self._wake_buffer_waiters()
 
     def unsent_topics(self) -> set[str]:
@@ -206,7 +208,7 @@ class Sender:
             task.cancel()
         if self._task is not None and self._task is not asyncio.current_task():
             self._task.cancel()
-        self._accumulator.fail_all(ClosedError(self.ended, self.hint))
+        self._accumulator.fail_unsent_batches(ClosedError(self.ended, self.hint))
         self._wake_buffer_waiters()
 
     def _spawn_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -236,7 +238,7 @@ class Sender:
             flush = bool(self._room or self._flushing)
             if self._awaited and not any(self._busy.values()):
                 flush, self._awaited = True, False
-            for slot in accumulator.close_batches(now, flush=flush):
+            for slot in accumulator.close_lingered_batches(now, flush=flush):
                 self._placement.on_batch_closed(slot)
             if accumulator.expire_batches(now, self._blocking_error):
                 self._wake_buffer_waiters()
@@ -262,7 +264,7 @@ class Sender:
 
     def _ensure_producer_registered(self) -> None:
         """Asks for what the brokers must know of this producer before they accept its batches."""
-        if self._accumulator.needs_producer_id and not self._asking_id and not self._accumulator.empty:
+        if self._accumulator.needs_producer_id and not self._asking_id and not self._accumulator.is_empty:
             self._asking_id = True
             self._spawn_task(self._acquire_producer_id())
 
@@ -285,10 +287,12 @@ class Sender:
         except ClusterAuthorizationFailedError as error:
             # The permission to write any topic is enough for a producer id.
             topics = tuple(sorted({batch.topic for batch in self._accumulator.pending_batches()}))
-            self._accumulator.fail_all(add_permission(error, Permission("WRITE", "topic", topics)))
+            self._accumulator.fail_unsent_batches(
+                error_with_required_permission(error, Permission("WRITE", "topic", topics))
+            )
             self._wake_buffer_waiters()
         except LogeionError as error:
-            self._accumulator.fail_all(error)
+            self._accumulator.fail_unsent_batches(error)
             self._wake_buffer_waiters()
         else:
             self._id_trouble = None
@@ -341,7 +345,7 @@ class Sender:
             by_node: dict[int, list[Slot]] = {}
             for slot in accumulator.ready_partitions(now):
                 try:
-                    node = self._cluster.metadata.leader(*slot)
+                    node = self._cluster.metadata.leader_id(*slot)
                 except KafkaError:
                     self.schedule_metadata_refresh(slot)
                     self._placement.on_batch_closed(
@@ -356,7 +360,7 @@ class Sender:
                     await asyncio.sleep(0)  # encoding takes time, so other tasks run between two requests
                 connection = self._cluster.open_connection(node)
                 if connection is None:
-                    self._connect(node)
+                    self._connect_in_background(node)
                     continue
                 if self._acks == 0 and not connection.writable:
                     # With acks=0 records are settled once they are sent. Kept here they count towards buffer_memory;
@@ -373,11 +377,11 @@ class Sender:
         if self._asking_id and self._id_trouble is not None:
             return self._id_trouble
         try:
-            return self._trouble.get(self._cluster.metadata.leader(*slot))
+            return self._trouble.get(self._cluster.metadata.leader_id(*slot))
         except KafkaError as error:
             return error
 
-    def _connect(self, node: int) -> None:
+    def _connect_in_background(self, node: int) -> None:
         """Connects to a broker in its own task: an unreachable broker must not delay the sending to others."""
         if node in self._connecting:
             return
@@ -498,7 +502,7 @@ class Sender:
         finally:
             self._busy[node] -= 1
             self._wake_buffer_waiters()
-            if self._refresh_wanted or self._awaited or not self._accumulator.empty:
+            if self._refresh_wanted or self._awaited or not self._accumulator.is_empty:
                 self.wake.set()
 
     def _apply_produce_response(self, batches: list[OutgoingBatch], response: ProduceResponse) -> list[OutgoingBatch]:

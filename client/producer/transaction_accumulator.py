@@ -57,7 +57,7 @@ class TransactionAccumulator(Accumulator):
         expired = super().expire_batches(now, why)
         if self.state.failure is not None:
             expired += self._batches_to_fail()
-            self.fail_all(self.state.failure)
+            self.fail_unsent_batches(self.state.failure)
         return expired
 
     def next_wakeup_time(self, now: float) -> float | None:

@@ -53,7 +53,7 @@ class TransactionSource:
     @property
     def group_identity(self) -> GroupIdentity:
         """The consumer's current identity in its group."""
-        return GroupIdentity(self._member.group, *self._member.identity[:3])
+        return GroupIdentity(self._member.group, *self._member.membership_identity[:3])
 
     def record_explicit_offsets(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """Notes offsets that the program sends for this group, so that no unchanged offset replaces them."""
@@ -115,7 +115,7 @@ class TransactionSource:
             if (current := self._reader.at(position.tp)) is not None:  # another one after a seek
                 current.progress.committed = offset
 
-    async def rewind(self) -> None:
+    async def rewind_to_committed(self) -> None:
         """Makes the consumer hand out its uncommitted records again."""
         self._finish()
         self._member.given_up.clear()

@@ -74,7 +74,7 @@ class TransactionSender(Sender):
                 if self.state.phase is Phase.ABORTING:
                     await self._abort()
                 await self._ask.check_id_after_idle()
-                self.state.raise_failure()
+                self.state.raise_if_failed()
                 await self._ensure_producer_epoch()
             except BaseException as error:
                 await _rewind_consumers(
@@ -90,7 +90,7 @@ class TransactionSender(Sender):
         """Adds a group's offsets to the open transaction."""
         async with self._turn:
             self._require_phase("send offsets", Phase.OPEN)
-            self.state.raise_failure()
+            self.state.raise_if_failed()
             member = GroupIdentity(group) if isinstance(group, str) else group
             chosen = self._chosen.setdefault(member.group, {})
             for tp, offset in offsets.items():
@@ -105,7 +105,7 @@ class TransactionSender(Sender):
             except asyncio.CancelledError:
                 self.fail_transaction(ClientError("the sending of offsets was interrupted"))
                 raise
-            self.state.raise_failure()
+            self.state.raise_if_failed()
 
     async def commit(self) -> None:
         """Sends all records and offsets, and commits them. A repeated call continues an interrupted one."""
@@ -113,9 +113,9 @@ class TransactionSender(Sender):
             self._require_phase("commit", Phase.OPEN, Phase.FLUSHING, Phase.COMMITTING)
             if self.state.phase is not Phase.COMMITTING:
                 self.state.phase = Phase.FLUSHING
-                self.state.raise_failure()
+                self.state.raise_if_failed()
                 await self._flush_records_and_offsets()
-                self.state.raise_failure()
+                self.state.raise_if_failed()
                 self.state.phase = Phase.COMMITTING
             try:
                 await self._ask.end_transaction(commit=True)
@@ -250,4 +250,4 @@ class TransactionSender(Sender):
 
 async def _rewind_consumers(sources: Sequence[TransactionSource]) -> None:
     for source in sources:
-        await source.rewind()
+        await source.rewind_to_committed()

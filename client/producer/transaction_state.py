@@ -46,7 +46,7 @@ EXPIRED = (
 )
 
 
-def check_settings(transactional_id: object, timeout_ms: float, max_version: int, idempotent: bool) -> None:
+def check_transaction_settings(transactional_id: object, timeout_ms: float, max_version: int, idempotent: bool) -> None:
     """Raises ConfigError for settings with which a producer cannot write transactions."""
     if not isinstance(transactional_id, str) or not transactional_id:
         raise ConfigError(f"transactional_id={transactional_id!r}: must be a str that is not empty")
@@ -85,7 +85,7 @@ class TransactionState:
     def require_phase(self, call: str, *phases: Phase) -> None:
         """Raises TransactionFatalError after a fatal error, and TransactionStateError in any other phase."""
         if isinstance(self.failure, TransactionFatalError):
-            self.raise_failure()
+            self.raise_if_failed()
         if self.phase not in phases:
             reason, hint = self.phase.value
             raise TransactionStateError(f"producer {self.transactional_id!r} cannot {call}: {reason}", hint)
@@ -94,11 +94,11 @@ class TransactionState:
         """Raises a TransactionError unless a record can join the transaction. ``number``: only that transaction."""
         if self.phase is not Phase.OPEN or self.failure is not None:
             self.require_phase("send", Phase.OPEN)
-            self.raise_failure()
+            self.raise_if_failed()
         if number is not None and number != self.number:
             raise TransactionStateError("the record's transaction has ended", "await each send inside its transaction")
 
-    def raise_failure(self) -> None:
+    def raise_if_failed(self) -> None:
         """Raises the error that keeps the transaction from being committed, if there is one."""
         if self.failure is not None:
             self.known.add(self.failure)

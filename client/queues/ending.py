@@ -118,7 +118,7 @@ class Ending:
         with suppress(UnknownTopicOrPartitionError):  # the worker warns of it
             partitions = len((await self._cluster.topic(topic, fresh=True)).partitions)
         for partition in range(partitions):
-            led.setdefault(self._cluster.metadata.leader(topic, partition), []).append(partition)
+            led.setdefault(self._cluster.metadata.leader_id(topic, partition), []).append(partition)
         ends = {}
         for node, numbers in led.items():
             rows = await list_offsets(self._cluster, node, {topic: numbers}, LATEST, isolation=int(committed))

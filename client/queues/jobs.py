@@ -10,7 +10,7 @@ from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.reasons import Reason
 
 from .. import clock, telemetry
-from ..arguments import checks_arguments
+from ..arguments import with_argument_checks
 from ..errors import ClientError
 from ..forks import not_picklable_error, used_after_fork_error
 from ..net.cluster import Cluster
@@ -53,7 +53,7 @@ class Receipt:
             raise ClientError("a receipt of the blocking client cannot be awaited", "call receipt.result()")
         return self._wait_for_confirmation().__await__()
 
-    @checks_arguments
+    @with_argument_checks
     def result(self, timeout: float | None = None) -> None:
         """Waits for the broker's answer. Raises LockLostError, and TimeoutError after ``timeout`` seconds."""
         if self._home.run is None:
@@ -120,7 +120,7 @@ class Job(Generic[K, V]):
         """Marks the job as done: the queue does not deliver it again."""
         return self._acknowledge(ACK_ACCEPT)
 
-    @checks_arguments
+    @with_argument_checks
     def release(self, reason: str | BaseException | None = None) -> Receipt:
         """Gives the job back for a retry by any worker, unless its attempts are used up.
 
@@ -128,7 +128,7 @@ class Job(Generic[K, V]):
         """
         return self._acknowledge(ACK_RELEASE, acknowledgement_reason(reason))
 
-    @checks_arguments
+    @with_argument_checks
     def reject(self, reason: str | BaseException | None = None) -> Receipt:
         """Fails the job without a retry. It becomes a dead letter if the queue has a dead-letter topic.
 
@@ -145,7 +145,7 @@ class Job(Generic[K, V]):
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
         if isinstance(error, BaseException):
-            self._failure = telemetry.error_type(error)
+            self._failure = telemetry.error_type_label(error)
         self._end_span()
         if not self._ended and not self._home.cluster.elsewhere:
             self._acknowledge(ACK_ACCEPT if kind is None else ACK_RELEASE, acknowledgement_reason(error))

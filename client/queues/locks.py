@@ -15,7 +15,7 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.reasons import Reason
 from logeion.wire.records import Record, decode_batch_records
 
-from ..answers import prepare_decoder
+from ..answers import load_compiled_decoder_if_large
 from ..errors import LockLostError
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 
@@ -115,7 +115,7 @@ class LockReader:
         kept = self._kept.pop(source, None)
         if kept is None or kept[0] != header:
             verify_crc(batch, header)
-            prepare_decoder(header.size)
+            load_compiled_decoder_if_large(header.size)
             kept = header, decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
         self._kept[source] = kept
         if len(self._kept) > BATCHES_KEPT:

@@ -178,9 +178,9 @@ class WorkerMachine:
         if self._running.remove(lock):
             self._waiting.on_job_ended()
         if lock.error is None:
-            self._release_unstarted(lock)
+            self._release_unstarted_job(lock)
 
-    def _release_unstarted(self, lock: Lock) -> None:
+    def _release_unstarted_job(self, lock: Lock) -> None:
         lock.unstarted = True
         lock.outcome = self._sessions[lock.node].unsent[lock] = apis.ACK_RELEASE
 
@@ -190,20 +190,20 @@ class WorkerMachine:
         found = (lock for lock in locks if lock.running_since is not None and not lock.entered)
         return next(found, None) if self.running_count >= self.max_jobs else None
 
-    def stop(self) -> None:
+    def stop_fetching(self) -> None:
         """Fetches no more jobs, and releases those that were fetched ahead."""
         self._stopped = True
         self.end_burst()
         for lock in self._waiting.remove_all():
-            self._release_unstarted(lock)
+            self._release_unstarted_job(lock)
 
     def close(self) -> None:
         """From now on ``build_due_requests`` only sends the remaining acknowledgements, and closes the sessions."""
-        self.stop()
+        self.stop_fetching()
         self._closing = True
 
     @property
-    def closed(self) -> bool:
+    def all_sessions_closed(self) -> bool:
         """Whether no broker has a session of this worker."""
         return not any(session.is_open or session.flight for session in self._sessions.values())
 
@@ -323,7 +323,7 @@ class WorkerMachine:
             if lock.outcome is not None:
                 session.unsent[lock] = lock.outcome
             elif self._stopped:
-                self._release_unstarted(lock)
+                self._release_unstarted_job(lock)
             else:
                 self._waiting.add(lock)
         session.renew_at = min(session.renew_at, _next_renewal_time(session, now))
@@ -361,7 +361,7 @@ class WorkerMachine:
             if lock.outcome is not None:
                 continue
             if left and self._waiting.remove(lock):
-                self._release_unstarted(lock)
+                self._release_unstarted_job(lock)
                 self._news.warnings.append(f"{lock}: released, because no job was asked for in {LEFT_S:g} s")
             elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
                 reason = f"the job ran longer than job_timeout_ms ({self._job_timeout_s:g} s), and was released"

@@ -78,7 +78,7 @@ class ShareMember:
                     found[QueuePartition(topic_id, partition, name)] = node
         return found, len(found) == sum(map(len, self.assigned.values()))
 
-    async def leave(self) -> None:
+    async def leave_group(self) -> None:
         """Leaves the group. Raises LogeionError."""
         if self._may_have_joined and self._coordinator.node >= 0:
             await self._coordinator.send_request(

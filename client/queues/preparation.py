@@ -13,7 +13,7 @@ from ..admin.queue_setup import QueueSetup
 from ..admin.queues import AUTO_OFFSET_RESET, DEAD_LETTER_TOPIC
 from ..errors import said
 from ..net.cluster import Cluster
-from ..permissions import needs_permission
+from ..permissions import name_permission_on_denial
 from .member import log
 
 _DENIED = (errors.GroupAuthorizationFailedError, errors.TopicAuthorizationFailedError, errors.PolicyViolationError)
@@ -22,8 +22,8 @@ _DENIED = (errors.GroupAuthorizationFailedError, errors.TopicAuthorizationFailed
 async def start_at_earliest(cluster: Cluster, group: str) -> None:
     """Makes a new group begin at the oldest records, or warns that it may not. Raises LogeionError."""
     setup = QueueSetup(cluster, group)
-    with needs_permission("READ"):
-        if not await setup.is_new():
+    with name_permission_on_denial("READ"):
+        if not await setup.is_new_group():
             return
     try:
         await setup.add_missing_settings({AUTO_OFFSET_RESET: "earliest"})

@@ -23,7 +23,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.connection import Connection
 from ..net.retries import retry_advice
-from ..permissions import needs_permission
+from ..permissions import name_permission_on_denial
 from . import preparation
 from .hangs import report_hangs
 from .locks import Lock
@@ -175,7 +175,7 @@ class Worker:
         self._step_soon()
         with contextlib.suppress(TimeoutError):
             async with clock.timeout(CLOSE_S):
-                await self.wait_until(lambda: self.machine.closed)
+                await self.wait_until(lambda: self.machine.all_sessions_closed)
         self.machine.abandon_sessions()
         self._abandoned = True
         tasks = list(self._tasks)
@@ -185,7 +185,7 @@ class Worker:
         self._step()
         with contextlib.suppress(LogeionError, TimeoutError):  # the coordinator drops a silent member by itself
             async with clock.timeout(LEAVE_S):
-                await self._member.leave()
+                await self._member.leave_group()
         for purpose in self._purposes:
             self._cluster.release(purpose)
 
@@ -218,7 +218,7 @@ class Worker:
         self._run_queued_calls()
         self._step_due, now = False, clock.now()
         if self.stopped:
-            self.machine.stop()
+            self.machine.stop_fetching()
         flights, news = self.machine.build_due_requests(now), self.machine.drain_events()
         for error in news.errors:
             log.error("queue %r: %s", self._group, error)
@@ -228,7 +228,7 @@ class Worker:
             if (connection := self._connections.pop(node, None)) is not None:
                 connection.close()
         for flight in flights:
-            self._send(flight)
+            self._send_request(flight)
         if news.refresh:
             self._start_leader_refresh()
         wake_at = self.machine.next_wakeup_time(now)
@@ -244,7 +244,7 @@ class Worker:
         self._timer = None
         self._step()
 
-    def _send(self, flight: Flight) -> None:
+    def _send_request(self, flight: Flight) -> None:
         """No task waits for the answer: ``asyncio.run`` cancels all tasks before the queue can close."""
         # A session must not continue on a new connection: its locks were released with the old one.
         if (connection := self._connections.get(flight.node)) is None:
@@ -267,7 +267,7 @@ class Worker:
         except LogeionError as error:
             self._on_request_failed(flight, error)
         else:
-            self._send(flight)
+            self._send_request(flight)
 
     def _on_connect_done(self, flight: Flight, connecting: asyncio.Task[None]) -> None:
         if connecting.cancelled():
@@ -310,7 +310,7 @@ class Worker:
     async def _prepare_topics_and_group(self) -> None:
         for topic in self._topics:
             try:
-                with needs_permission("READ"):
+                with name_permission_on_denial("READ"):
                     await self._cluster.topic(topic, fresh=True)
             except UnknownTopicOrPartitionError:
                 waits = "" if self.to_end else "; the worker waits for it"

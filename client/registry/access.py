@@ -17,7 +17,7 @@ from .. import clock
 from ..errors import ClosedError, RegistryUnavailableError, said
 from ..net.cluster import Cluster
 from ..net.retries import retry_advice
-from ..security import STORE_PASSWORDS, TokenProvider, tls_context
+from ..security import STORE_PASSWORDS, TokenProvider, build_tls_context
 
 # The broker's setting that names the broker's own registry, and how many brokers are asked for it.
 URL_SETTING, BROKERS_ASKED = "logeion.registry.url", 5
@@ -106,13 +106,15 @@ class Access:
         if any(own.values()):
             own |= {name: self._settings.get(f"schema_registry_{name}") for name in STORE_PASSWORDS}
             try:
-                return tls_context(own)
+                return build_tls_context(own)
             except ConfigError as error:
                 raise ConfigError(f"schema_registry_{error}") from error
-        if (brokers := self._cluster.security.tls) and (not self._given or self._settings.get("ssl_context")):
+        if (brokers := self._cluster.security.current_tls_context) and (
+            not self._given or self._settings.get("ssl_context")
+        ):
             return brokers
         # A registry of another maker may have a public certificate, while the brokers have a private one.
-        context = tls_context(
+        context = build_tls_context(
             {name: self._settings.get(name) for name in (*_TLS_SETTINGS, *STORE_PASSWORDS, "ssl_cadata")}
         )
         context.load_default_certs()
@@ -126,8 +128,10 @@ class Access:
             user_info = f"{unquote(url.username)}:{unquote(url.password or '')}"
         if not user_info and not token and (login := security.login) is not None:
             # Unasked, the brokers' login goes only to their own registry, and never less protected than to them.
-            in_clear = security.tls is None and not login.mechanism.startswith("SCRAM")
-            to_own = not self._given and (in_clear or (url.scheme == "https" and security.tls is not None))
+            in_clear = security.current_tls_context is None and not login.mechanism.startswith("SCRAM")
+            to_own = not self._given and (
+                in_clear or (url.scheme == "https" and security.current_tls_context is not None)
+            )
             if to_own or settings.get("basic_auth_credentials_source", "").upper() == "SASL_INHERIT":
                 user_info, token = f"{login.user}:{login.password}", login.tokens
         if token:

@@ -68,7 +68,7 @@ def config_path(subject: str) -> str:
     return f"/config/{quote(subject, safe='')}"
 
 
-def request_body(format: str, text: str, references: list[Reference]) -> dict[str, Any]:
+def schema_request_body(format: str, text: str, references: list[Reference]) -> dict[str, Any]:
     """A schema as the registry takes it."""
     return {"schemaType": format, "schema": text, "references": references}
 
@@ -88,7 +88,7 @@ class Registry:
         self._patient = patient
         self._urls: list[SplitResult] = []  # those that have not failed in this round
 
-    async def call(self, method: str, path: str, shape: type[T], body: object = None) -> T:
+    async def request_with_retries(self, method: str, path: str, shape: type[T], body: object = None) -> T:
         """The answer to one request, as ``shape``."""
         data = b"" if body is None else msgspec.json.encode(body)
         last = RegistryUnavailableError(f"the schema registry gave no answer within {self._deadline_s:g} s", _CHECK_URL)
@@ -152,12 +152,12 @@ class Registry:
     async def fetch_version(self, subject: str, version: int | str = "latest", *, serialized: bool = False) -> Stored:
         """One version of a subject. ``serialized`` asks for Protobuf's descriptor in place of its text."""
         query = "?format=serialized" if serialized else ""
-        return await self.call("GET", f"{subject_path(subject)}/versions/{version}{query}", Stored)
+        return await self.request_with_retries("GET", f"{subject_path(subject)}/versions/{version}{query}", Stored)
 
     async def fetch_schema(self, schema_id: int | str) -> Stored:
         """The schema of this id or GUID; for Protobuf its descriptor."""
         kind = "ids" if isinstance(schema_id, int) else "guids"
-        return await self.call("GET", f"/schemas/{kind}/{schema_id}?format=serialized", Stored)
+        return await self.request_with_retries("GET", f"/schemas/{kind}/{schema_id}?format=serialized", Stored)
 
     async def resolve_references(
         self, stored: Stored, known: dict[tuple[str, int], SchemaDefinition | None] | None = None
@@ -171,7 +171,9 @@ class Registry:
                 known[place] = None
                 # Old records may need a version that was deleted since.
                 path = f"{subject_path(reference.subject)}/versions/{reference.version}?format=serialized&deleted=true"
-                known[place] = await self.resolve_references(await self.call("GET", path, Stored), known)
+                known[place] = await self.resolve_references(
+                    await self.request_with_retries("GET", path, Stored), known
+                )
             if (imported := known.get(place)) is None:
                 raise RegistryError(f"a schema refers to itself, or to more than {REFERENCES_MAX} other schemas")
             imports.append((reference.name, imported))
@@ -186,18 +188,20 @@ class Registry:
             if name not in known:
                 body = await self.build_schema_body(imported, register=register, known=known)
                 if register:
-                    await self.register(name, body)
+                    await self.register_schema(name, body)
                 known[name] = (await self.find_version(name, body)).version
         references = [Reference(name, name, known[name]) for name, _ in source.imports]
-        return request_body(source.format, source.text, references)
+        return schema_request_body(source.format, source.text, references)
 
-    async def register(self, subject: str, body: dict[str, Any]) -> int:
+    async def register_schema(self, subject: str, body: dict[str, Any]) -> int:
         """Registers a schema, unless the subject has it already. Returns the schema's id."""
-        return require_valid_id(await self.call("POST", f"{subject_path(subject)}/versions", Stored, body)).id
+        return require_valid_id(
+            await self.request_with_retries("POST", f"{subject_path(subject)}/versions", Stored, body)
+        ).id
 
     async def find_version(self, subject: str, body: dict[str, Any]) -> Stored:
         """The version of the subject that has this schema."""
-        return require_valid_id(await self.call("POST", subject_path(subject), Stored, body))
+        return require_valid_id(await self.request_with_retries("POST", subject_path(subject), Stored, body))
 
 
 def require_valid_id(stored: Stored) -> Stored:

@@ -28,7 +28,7 @@ class UnregisteredError(ClientError):
 
 
 class Registered:
-    """The bytes that name each schema, by topic and part. ``encode`` may run in any thread."""
+    """The bytes that name each schema, by topic and part. ``encode_value_and_key`` may run in any thread."""
 
     def __init__(self, cluster: Cluster, deadline_s: float) -> None:
         self._may_register: bool = cluster.settings.get("auto_register_schemas", True)
@@ -37,7 +37,7 @@ class Registered:
         # Each function takes a payload of the type's own schema, and returns the bytes of the record.
         self._framers: dict[Entry, Callable[[bytes], bytes]] = {}
 
-    def encode(self, topic: Topic[Any, Any], value: Any, key: Any) -> tuple[bytes | None, bytes | None]:
+    def encode_value_and_key(self, topic: Topic[Any, Any], value: Any, key: Any) -> tuple[bytes | None, bytes | None]:
         """(value, key) in Confluent's wire format. Raises what the codec raises, and then UnregisteredError."""
         return self.prefix_schema_ids(topic, *topic.encode(value, key))
 
@@ -95,7 +95,7 @@ class Registered:
         if not self._may_register:
             return (await registry.find_version(subject, body)).id
         if not (change := await describe_unit_changes(registry, subject, source)):
-            return await registry.register(subject, body)
+            return await registry.register_schema(subject, body)
         try:
             return (await registry.find_version(subject, body)).id  # a version that the subject has changes nothing
         except RegistryError as error:
@@ -116,13 +116,13 @@ async def describe_unit_changes(registry: Registry, subject: str, source: Schema
     """Says which scales and units of the subject's newest version a schema changes; empty if none."""
     if source.format != "AVRO":
         return ""
-    from ..codecs.avro_units import changed_units
+    from ..codecs.avro_units import describe_unit_changes
 
     try:
         latest = await _fetch_latest_version(registry, subject)
         if latest is None or latest.format != "AVRO" or latest.text == source.text:
             return ""
-        changes = await asyncio.to_thread(changed_units, await registry.resolve_references(latest), source)
+        changes = await asyncio.to_thread(describe_unit_changes, await registry.resolve_references(latest), source)
     except (RegistryError, ValueError) as error:
         if isinstance(error, RegistryError) and error.status != 403:
             raise
@@ -148,7 +148,7 @@ async def _build_rewriter_to_latest(registry: Registry, latest: Stored, codec: S
         raise RegistryError(f"its schema is {latest.format}, not {codec.source.format}", "change the Topic's codec")
     source = await registry.resolve_references(latest)
     try:
-        return await asyncio.to_thread(codec.build_rewriter, source)
+        return await asyncio.to_thread(codec.build_payload_converter, source)
     except (ValueError, RecursionError) as cause:
         hint = "change the class, or register it with `logeion schema register`"
         raise RegistryError(f"the class cannot be written in version {latest.version}: {cause}", hint) from cause

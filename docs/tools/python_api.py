@@ -174,7 +174,7 @@ class Api:
         node = definition(function)
         keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
         head = name if node.name == "__init__" else f"{keyword} {name}"
-        marks = [mark for mark in map(ast.unparse, node.decorator_list) if mark != "checks_arguments"]
+        marks = [mark for mark in map(ast.unparse, node.decorator_list) if mark != "with_argument_checks"]
         lines = [*(f"@{mark}" for mark in marks), signature(head, function)]
         yield fenced("\n".join(lines))
         yield doc(function)

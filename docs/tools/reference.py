@@ -30,7 +30,7 @@ def metrics_page() -> Iterator[str]:
     ):
         yield f"## {title}"
         for subject, rows in subjects.items():
-            cells = ((code(row.name), row.kind, row.labels.replace(",", ", "), inline(row.doc)) for row in rows)
+            cells = ((code(row.name), row.metric_type, row.labels.replace(",", ", "), inline(row.doc)) for row in rows)
             yield from (f"### {subject}", table(("metric", "type", "labels", "description"), cells))
     yield "## Alerts"
     yield "`logeion generate prometheus` prints these rules with their conditions."

@@ -11,7 +11,7 @@ import msgspec.inspect as types
 
 from logeion.actors.settings import hints, resources
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.group_settings import group_ranges
+from logeion.actors.settings.group_settings import group_setting_ranges
 from logeion.actors.settings.kafka_names import ABSENT, KAFKA_SETTINGS
 from logeion.cli.node.serve import DEFAULTS
 from logeion.client import settings as client
@@ -85,7 +85,7 @@ def node_rows(name: str, section: object) -> Iterator[tuple[str, str, str]]:
 
 
 def run_time_rows(configs: Mapping[str, TopicConfig]) -> Iterator[tuple[str, str, str]]:
-    ranges = group_ranges(Config().groups)
+    ranges = group_setting_ranges(Config().groups)
     for name, config in sorted(configs.items()):
         # A check says what it allows when it refuses a value.
         refusal = "" if config.type == BOOLEAN else config.check(["?"] if config.type == LIST else "?")

@@ -32,7 +32,7 @@ def _compile_or_fall_back(fetch: bool, keep: Path | None) -> Build:
         return Build("plain", f"{VARIABLE}=plain")
     try:
         if keep or not compiler.is_up_to_date(builds.PACKAGE):
-            compiler.build(builds.PACKAGE, fetch=fetch, keep=keep)
+            compiler.compile_package(builds.PACKAGE, fetch=fetch, keep=keep)
     except BuildError as error:
         return builds.fall_back_to_plain(wanted, str(error))
     return Build("compiled")

@@ -63,7 +63,7 @@ def build_extensions(work: Path, extensions: dict[str, list[str]], includes: lis
         run("the C compiler", work, *cc, *flags, *user_flags(), "-c", file, "-o", f"{file}.o")
         advance(sizes[file])
 
-    def link(module: str) -> tuple[str, bytes]:
+    def link_module(module: str) -> tuple[str, bytes]:
         objects, name = [f"{file}.o" for file in extensions[module]], builds.extension_path(module).name
         run("the linker", work, *c_compiler_command(), *_LINK, *objects, *_split_env_variable("LDFLAGS"), "-o", name)
         return name, (work / name).read_bytes()
@@ -76,7 +76,7 @@ def build_extensions(work: Path, extensions: dict[str, list[str]], includes: lis
             quick += [*_QUICK, "-include", "all.h"]
         with ThreadPoolExecutor(min(os.cpu_count() or 1, _JOBS_MAX)) as pool:
             list(pool.map(compile_file, sorted(sizes, key=lambda file: -sizes[file])))
-            return dict(pool.map(link, extensions))
+            return dict(pool.map(link_module, extensions))
 
 
 def _predefined_macros() -> str:

@@ -27,7 +27,7 @@ def is_up_to_date(package: Path) -> bool:
     ] == c_compiler.user_flags() and _can_import_library(package)
 
 
-def build(package: Path, *, fetch: bool = False, keep: Path | None = None) -> None:
+def compile_package(package: Path, *, fetch: bool = False, keep: Path | None = None) -> None:
     """Compiles, or takes the result from the cache. Raises BuildError.
 
     ``fetch`` allows the download of mypyc. The C files and mypyc's ops.txt stay in the folder ``keep``.
@@ -49,7 +49,7 @@ def build(package: Path, *, fetch: bool = False, keep: Path | None = None) -> No
                 # Most edits of modules that are not compiled leave the C files as they were.
                 keys.append(cache.make_key(_hash_c_files(work), tools.MYPY, toolchain))
                 files = _load_from_cache(keys[1]) or c_compiler.build_extensions(work, extensions, includes)
-        _install(package, files, sources, decoder)
+        _install_compiled_files(package, files, sources, decoder)
     except OSError as error:
         raise BuildError(str(error)) from error
     for key in keys:  # also after a hit, so that an entry in use stays
@@ -78,7 +78,7 @@ def _translate_to_c(package: Path, work: Path, downloads: Path | None) -> tuple[
     """Returns the C files of each extension module, and the folders of their headers."""
     # With a fixed seed, the same source gives the same C files.
     variables = {"PYTHONHASHSEED": "0", "PYTHONSAFEPATH": ""}
-    if not tools.are_installed():
+    if not tools.are_build_tools_installed():
         if downloads is None:
             raise BuildError(f"the build needs {' '.join(tools.TOOLS)}")
         with progress.show_step("fetching mypyc"):
@@ -95,7 +95,7 @@ def _hash_c_files(work: Path) -> list[tuple[str, str]]:
     return [(str(path.relative_to(work)), hashlib.sha256(path.read_bytes()).hexdigest()) for path in paths]
 
 
-def _install(package: Path, files: Files, sources: str, decoder: str) -> None:
+def _install_compiled_files(package: Path, files: Files, sources: str, decoder: str) -> None:
     """Running nodes have the old files mapped, and may import more of them. So each file is replaced by a rename.
 
     A node that starts meanwhile finds no record, and runs plain.

@@ -38,7 +38,7 @@ def why_cannot_compile() -> str:
     return ""
 
 
-def build_hint(build: str) -> str:
+def format_compile_advice(build: str) -> str:
     """What to do about a build that ``describe_build`` has named. Empty if it is compiled, or has to be plain."""
     if build.startswith("none"):
         return f"unset {builds.VARIABLE}" + ("" if why_cannot_compile() else ", or run `logeion compile`")

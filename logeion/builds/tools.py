@@ -17,7 +17,7 @@ MYPY = "2.5.0"
 TOOLS: tuple[str, ...] = (f"mypy=={MYPY}", "msgspec==0.23.0", "setuptools>=77")
 
 
-def are_installed() -> bool:
+def are_build_tools_installed() -> bool:
     mypy = next(iter(importlib.metadata.distributions(name="mypy")), None)
     return mypy is not None and mypy.version == MYPY and all(map(importlib.util.find_spec, ("msgspec", "setuptools")))
 

@@ -47,7 +47,7 @@ def plugin(version: str) -> type:
     return Structs
 
 
-def clear_before_reuse(source: str) -> str:
+def patch_to_clear_freed_objects(source: str) -> str:
     """This C file, changed so that a freed object is cleared before it is offered for reuse.
 
     Clearing may run other code, such as the end of a dropped generator's ``with``. Another thread could then take the
@@ -60,11 +60,11 @@ def clear_before_reuse(source: str) -> str:
 
 
 def patch_c_files(directory: Path) -> None:
-    """Apply ``clear_before_reuse``. Some compiled modules have generators, so at least one file must change."""
+    """Apply ``patch_to_clear_freed_objects``. Some compiled modules have generators, so at least one file must change."""
     patched = False
     for path in directory.rglob("__native*.c"):
         source = path.read_text(encoding="utf-8")
-        if (changed := clear_before_reuse(source)) != source:
+        if (changed := patch_to_clear_freed_objects(source)) != source:
             path.write_text(changed, encoding="utf-8")
             patched = True
     if not patched:

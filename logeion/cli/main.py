@@ -11,7 +11,13 @@ from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE, CliError, exi
 from logeion.cli.kit.examples import FIRST_STEPS, format_examples
 from logeion.cli.kit.lazy import LazyGroup
 from logeion.cli.kit.other_words import hint_for_rpk_usage
-from logeion.cli.kit.terminal import OutputError, exit_discarding_stdout, flush, print_err, set_up_streams
+from logeion.cli.kit.terminal import (
+    OutputError,
+    escape_unencodable_output,
+    exit_discarding_stdout,
+    flush_stdout,
+    print_err,
+)
 
 # Command -> (module, what --help says). The command in the module has the command's name.
 COMMANDS = {
@@ -78,10 +84,10 @@ def main(arguments: list[str] | None = None) -> None:
     Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 timeout, 5 cannot connect, 6 not authorised, 10 unhealthy,
     130 Ctrl-C. If the reader of stdout has gone, the command exits with 0 and without a message.
     """
-    set_up_streams()
+    escape_unencodable_output()
     try:
         code = cli.main(arguments, prog_name="logeion", standalone_mode=False)
-        flush()
+        flush_stdout()
     except click.UsageError as error:
         if isinstance(error, _BARE_COMMAND):
             error.show()

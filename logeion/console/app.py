@@ -73,14 +73,14 @@ def create_app(
 
     caller_of = partial(_identify_caller, rules, users)
 
-    async def get_access(request: Request) -> Response:
+    async def get_caller_permissions(request: Request) -> Response:
         caller = caller_of(request)
         allowed = {need.value: need in caller.needs for need in (Need.READ, Need.RECORDS, Need.WRITE)}
         return _build_response(
             {**allowed, "token": caller.token or bool(caller.user), **(users.access_info(caller) if users else {})}
         )
 
-    async def readyz(request: Request) -> Response:
+    async def get_readiness(request: Request) -> Response:
         return readiness_response(request, view.not_ready_reasons())
 
     async def get_in_sync_status(request: Request) -> Response:
@@ -94,7 +94,7 @@ def create_app(
         )
         return _build_response({"ready": not reasons, "node": view.node, "reasons": shown}, 503 if reasons else 200)
 
-    async def not_found(request: Request, error: Exception) -> Response:
+    async def respond_not_found(request: Request, error: Exception) -> Response:
         paths = sorted({route.path for route in served if "." not in route.path})
         return _build_response({"error": f"there is nothing at {request.scope['path']}", "try": paths}, 404)
 
@@ -103,20 +103,20 @@ def create_app(
         return _build_response({"error": f"{request.method} is not possible here, only {methods}"}, 405)
 
     served = [
-        routing.Route("/api/access", get_access),
-        routing.Route("/readyz", readyz),
+        routing.Route("/api/access", get_caller_permissions),
+        routing.Route("/readyz", get_readiness),
         routing.Route("/readyz/in-sync", get_in_sync_status),
     ]
     served += (_wrap_with_authorization(route, rules, caller_of) for route in routes)
-    return Starlette(routes=served, exception_handlers={404: not_found, 405: method_not_allowed})
+    return Starlette(routes=served, exception_handlers={404: respond_not_found, 405: method_not_allowed})
 
 
 def _build_view_routes(view: View, measured: Measure | None) -> list[Route]:
-    async def livez(call: Call) -> object:
+    async def get_liveness(call: Call) -> object:
         return {"alive": True, "node": view.node}
 
     async def get_actors(call: Call) -> object:
-        return view.actors()
+        return view.local_actors()
 
     async def get_cluster(call: Call) -> object:
         return view.cluster_state()
@@ -124,7 +124,7 @@ def _build_view_routes(view: View, measured: Measure | None) -> list[Route]:
     async def get_metrics(call: Call) -> Reply:
         asked = await measured() if measured is not None else []
         await wait_for_time_slice()
-        return Reply(_stream_metrics([*view.metrics(), *asked]), CONTENT_TYPE)
+        return Reply(_stream_metrics([*view.node_metrics(), *asked]), CONTENT_TYPE)
 
     async def get_cluster_metrics(call: Call) -> Reply:
         offsets = await view.offset_metrics()
@@ -132,7 +132,7 @@ def _build_view_routes(view: View, measured: Measure | None) -> list[Route]:
         return Reply(_stream_metrics([*view.cluster_metrics(), *offsets]), CONTENT_TYPE)
 
     return [
-        Route("/livez", Need.NOTHING, livez),
+        Route("/livez", Need.NOTHING, get_liveness),
         Route("/api/actors", Need.MONITOR, get_actors),
         Route("/api/cluster", Need.MONITOR, get_cluster),
         Route("/metrics", Need.MONITOR, get_metrics),
@@ -145,7 +145,7 @@ def _identify_caller(guard: Guard, users: Users | None, request: Request) -> Cal
     login = guard.login_token(headers)
     exposure = guard.why_password_unsafe(headers, host, tls=request.scope["scheme"] == "https")
     # A login is worth as much as a password.
-    user = users.user_of(login) if users and login and not exposure else ""
+    user = users.user_for_login_token(login) if users and login and not exposure else ""
     # A login that has ended does not turn into a visit without a token.
     needs = [need for need in Need if (user if login else not guard.denial_reason(need, headers))]
     token = not msgspec.structs.replace(guard, private=True).denial_reason(Need.READ, headers)
@@ -170,7 +170,7 @@ def _authorize(route: Route, guard: Guard, caller: Caller, headers: Mapping[str,
 
 
 def _wrap_with_authorization(route: Route, guard: Guard, caller_of: Callable[[Request], Caller]) -> routing.Route:
-    async def endpoint(request: Request) -> Response:
+    async def handle_route_request(request: Request) -> Response:
         try:
             caller = caller_of(request)
             _authorize(route, guard, caller, request.headers)
@@ -180,7 +180,7 @@ def _wrap_with_authorization(route: Route, guard: Guard, caller_of: Callable[[Re
         except HttpError as error:
             return _build_response({"error": str(error), "hint": error.hint}, error.status)
 
-    return routing.Route(route.path, endpoint, methods=[route.method])
+    return routing.Route(route.path, handle_route_request, methods=[route.method])
 
 
 async def _read_body(request: Request, most: int) -> bytes:

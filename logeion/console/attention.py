@@ -55,7 +55,7 @@ def find_group_problems(
             "consume", first.topic, "-p", str(first.partition), "--from", str(first.position), "-n", "1"
         )
         title = f"Group {group} has been stuck for {format_age(first.standstill_ms)}"
-        detail = f"{_explain_standstill(stuck)} {_format_lag(stuck)}"
+        detail = f"{_explain_stuck_consumer(stuck)} {_format_lag(stuck)}"
         may_be_idle = first.committed is None and first.history.attempts < ATTEMPTS
         level: Literal["error", "warning"] = "warning" if may_be_idle else "error"
         yield Finding("stuck", level, group, title, detail, record if described else describe)
@@ -79,7 +79,7 @@ def find_group_problems(
     yield from _find_hot_partitions(group, verdicts)
 
 
-def _explain_standstill(stuck: Sequence[Verdict]) -> str:
+def _explain_stuck_consumer(stuck: Sequence[Verdict]) -> str:
     first = stuck[0]
     member = first.member or first.history.last_member
     who, place = _format_member(member), _format_position(stuck)

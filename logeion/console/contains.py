@@ -25,15 +25,15 @@ def has_text(data: bytes, text: str) -> bool:
         return True
     if b"\\" not in data:
         return False
-    plain = _ESCAPED_RUN.sub(_unescape_run, data)
+    plain = _ESCAPED_RUN.sub(_decode_json_escapes, data)
     return spaced in plain or compact in plain
 
 
-def _unescape_run(run: re.Match[bytes]) -> bytes:
+def _decode_json_escapes(run: re.Match[bytes]) -> bytes:
     return str(json.loads(f'"{run[0].decode()}"')).encode(errors="replace")
 
 
-def has_hex(data: bytes, text: str) -> bool:
+def matches_hex_search(data: bytes, text: str) -> bool:
     """Whether the console shows these bytes as hex, and the text is some of those pairs of digits."""
     if not _HEX.fullmatch(text) or bytes.fromhex(text) not in data:
         return False

@@ -13,7 +13,7 @@ _CONTAINER: msgspec.json.Decoder[dict[str, msgspec.Raw] | list[msgspec.Raw]] = m
 )
 
 
-def has_field(value: bytes, path: str, equals: str | None) -> bool:
+def json_field_matches(value: bytes, path: str, equals: str | None) -> bool:
     """Whether the value is JSON with a field at this path, and whether that field is as ``equals`` says.
 
     >>> order = b'{"items": [{"sku": "a1", "price": 9.50}]}'

@@ -68,7 +68,7 @@ def collect_host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFac
         strays=_stray_directory_sizes(data),
         allowed_cores=host.cpu_and_memory_limits()[0],
         build=build,
-        build_advice=support.build_hint(build),
+        build_advice=support.format_compile_advice(build),
     )
 
 

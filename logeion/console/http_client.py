@@ -20,7 +20,7 @@ class Response(NamedTuple):
     body: bytes
 
 
-def request(
+def send_http_request(
     address: str,
     path: str,
     timeout_s: float,

@@ -55,7 +55,7 @@ class JobTopics:
     async def publish_status(self, status: RunnerStatus) -> None:
         """Publish a report. The topic is created if it is missing."""
         await self._ensure_topic(self._status, STATUS_SETTINGS)
-        await self._send(self._status, status.key.encode(), status)
+        await self._produce_json_record(self._status, status.record_key.encode(), status)
 
     async def fetch_latest_orders(self, host: str) -> list[Order]:
         """The newest order of each kind for this host. The topic is created if it is missing."""
@@ -65,7 +65,7 @@ class JobTopics:
             self._topic_id, self._position, self._newest = topic_id, 0, {}
         if end > self._position:
             async for record in self._read_records(self._orders, topic_id, self._position, end):
-                order = jobs.decode_order(record.value)
+                order = jobs.decode_runner_command(record.value)
                 if order is not None and (not isinstance(order, Restart) or order.host == host):
                     self._newest[type(order)] = order
         self._position = end
@@ -82,10 +82,10 @@ class JobTopics:
 
     # For operators
 
-    async def publish_order(self, order: Order) -> None:
+    async def publish_runner_command(self, order: Order) -> None:
         """Publish an order. Raises UnknownTopicOrPartitionError if no runner has created the topic."""
         await self._cluster.topic(self._orders)
-        await self._send(self._orders, jobs.order_record_key(order), order)
+        await self._produce_json_record(self._orders, jobs.order_record_key(order), order)
 
     async def fetch_job_status(self) -> Job:
         """The program as its runners have reported it."""
@@ -97,7 +97,7 @@ class JobTopics:
         ]
         return jobs.job_from_reports(self._name, reversed(reports), time.time_ns() // 1_000_000)
 
-    async def _send(self, topic: str, key: bytes, value: msgspec.Struct) -> None:
+    async def _produce_json_record(self, topic: str, key: bytes, value: msgspec.Struct) -> None:
         if self._producer is None:
             limit_ms = int(1000 * self._cluster.deadline_s)
             # Not idempotent: a repeated report or order does no harm, and a refused one leaves the producer usable.
@@ -114,7 +114,7 @@ class JobTopics:
     async def _read_records(self, topic: str, topic_id: str, start: int, end: int) -> AsyncIterator[Record]:
         start = max(start, (await self._offsets.offsets(topic, [0], EARLIEST))[0])
         scan = Scan(self._cluster, TopicPartition(topic, 0), topic_id, committed=False)
-        async for header, batch, shown in scan.batches(start, end):
+        async for header, batch, shown in scan.iter_batches(start, end):
             with contextlib.suppress(CorruptMessageError, OversizedError):
                 for record in (
                     decode_batch_records(batch, header, max_bytes=BATCH_BYTES, max_records=BATCH_RECORDS)

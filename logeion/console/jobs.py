@@ -48,7 +48,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     handler_ms: Amount | None = None
 
 
-def sum_figures(parts: Iterable[Figures | None]) -> Figures | None:
+def sum_process_metrics(parts: Iterable[Figures | None]) -> Figures | None:
     """The figures of several processes together; None if none has any."""
     if not (known := [part for part in parts if part is not None]):
         return None
@@ -98,7 +98,7 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
     at_ms: int = 0
 
     @property
-    def key(self) -> str:
+    def record_key(self) -> str:
         """The key of the report's record."""
         return f"{self.host}/{self.run}"
 
@@ -157,7 +157,7 @@ def order_record_key(order: Order) -> bytes:
     return (f"restart/{order.host}" if isinstance(order, Restart) else type(order).__name__.lower()).encode()
 
 
-def decode_order(value: bytes | None) -> Order | None:
+def decode_runner_command(value: bytes | None) -> Order | None:
     """The order in a record; None for anything else."""
     with contextlib.suppress(msgspec.DecodeError, UnicodeError, RecursionError):
         order: Order = msgspec.json.decode(value or b"", type=Order)
@@ -184,7 +184,11 @@ def job_from_reports(name: str, reports: Iterable[tuple[int, str, str]], now_ms:
     for at_ms, key, value in reports:
         host = key.partition("/")[0]
         if host not in newest:
-            if at_ms > now_ms - SHOWN_MS and (status := _decode_runner_status(value)) is not None and status.key == key:
+            if (
+                at_ms > now_ms - SHOWN_MS
+                and (status := _decode_runner_status(value)) is not None
+                and status.record_key == key
+            ):
                 lost = status.alive and at_ms < now_ms - LOST_MS
                 runners[host] = replace(status, at_ms=at_ms, state="lost" if lost else status.state)
                 newest[host], replaced[host] = key, set()
@@ -225,7 +229,7 @@ def _job_from_runners(name: str, runners: list[RunnerStatus]) -> Job:
         restarts=sum(instance.restarts for instance in instances),
         problem=next(iter(problems), ""),
         runners=runners,
-        figures=sum_figures(instance.figures for instance in instances),
+        figures=sum_process_metrics(instance.figures for instance in instances),
     )
 
 

@@ -14,7 +14,7 @@ class Row(NamedTuple):
     histogram: bool = False
 
     @property
-    def kind(self) -> Literal["gauge", "counter", "histogram"]:
+    def metric_type(self) -> Literal["gauge", "counter", "histogram"]:
         return "histogram" if self.histogram else "counter" if self.name.endswith("_total") else "gauge"
 
 

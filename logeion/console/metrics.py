@@ -18,7 +18,7 @@ PIECE = 500
 def make_labelled_metric(name: str, samples: Iterable[Sample]) -> Metric:
     """The metric of this name in ``metric_table``, with its samples."""
     row = METRICS[name]
-    return Metric(name, row.kind, row.doc, samples)
+    return Metric(name, row.metric_type, row.doc, samples)
 
 
 def unlabelled_metric(name: str, value: float) -> Metric:

@@ -11,7 +11,7 @@ import os
 import sys
 from pathlib import Path
 
-from logeion.volumes import KAFKA_DIRS, SUBFOLDER, read_log_dirs
+from logeion.volumes import KAFKA_DIRS, SUBFOLDER, log_dirs_from_environment
 
 from . import http_client
 
@@ -39,7 +39,7 @@ def why_not_ready(data_dir: str, otherwise: str = "") -> str:
                 return f"no node has become ready in {root}"
             scheme, _, address = url.partition("://")
             tls = context if scheme == "https" else None
-            if (status := http_client.request(address, "/readyz", TIMEOUT_S, tls=tls).status) != 200:
+            if (status := http_client.send_http_request(address, "/readyz", TIMEOUT_S, tls=tls).status) != 200:
                 return f"{url}/readyz answers with status {status}"
     except OSError as error:
         return f"the node in {root} does not answer: {error}"
@@ -49,7 +49,7 @@ def why_not_ready(data_dir: str, otherwise: str = "") -> str:
 def _find_address_files(root: Path, volume: Path) -> list[Path]:
     """The image may keep its data in its own volume despite the variable, or in a volume of Kafka's."""
     places = [(root, NOTE), (root, f"*/{NOTE}"), (volume, NOTE)]
-    places += [(Path(folder, SUBFOLDER), NOTE) for folder in (*read_log_dirs(os.environ), *KAFKA_DIRS)]
+    places += [(Path(folder, SUBFOLDER), NOTE) for folder in (*log_dirs_from_environment(os.environ), *KAFKA_DIRS)]
     for folder, pattern in places:
         # Unlike Path.glob, this skips every folder that it may not read.
         if names := glob.glob(pattern, root_dir=folder):

@@ -13,12 +13,12 @@ RECENT_S = 3_600.0
 LISTED_MAX = 100
 
 
-def merge_producers(lists: Sequence[ProducerList]) -> ProducerList:
+def merge_producer_lists(lists: Sequence[ProducerList]) -> ProducerList:
     """One list of the lists of several Gateways or nodes. The highest rate comes first, then the newest batch."""
     sums: dict[tuple[str, str, str], RecentProducer] = {}
     for row in (row for listed in lists for row in listed.rows):
         key = row.client_id, row.user, row.host
-        sums[key] = _add_rows(sums[key], row) if key in sums else row
+        sums[key] = _sum_producer_stats(sums[key], row) if key in sums else row
     rows = sorted(sums.values(), key=lambda row: (-row.bytes_per_s, row.idle_ms))
     return ProducerList(
         rows=rows[:LISTED_MAX],
@@ -27,7 +27,7 @@ def merge_producers(lists: Sequence[ProducerList]) -> ProducerList:
     )
 
 
-def _add_rows(first: RecentProducer, second: RecentProducer) -> RecentProducer:
+def _sum_producer_stats(first: RecentProducer, second: RecentProducer) -> RecentProducer:
     return replace(
         first,
         records_per_s=first.records_per_s + second.records_per_s,

@@ -76,7 +76,7 @@ class History(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         """Whether the members that have left were stuck."""
         return self.assigned_ms >= LEFT_STUCK_MS or (self.attempts >= ATTEMPTS and self.standstill_ms >= STUCK_MS)
 
-    def without_standstill(self) -> History:
+    def with_stall_counters_reset(self) -> History:
         """The history once the offset has moved."""
         return msgspec.structs.replace(self, standstill_ms=0, assigned_ms=0, attempts=0)
 

@@ -83,7 +83,7 @@ class Route(msgspec.Struct, frozen=True):
 class Users(Protocol):
     """The users of the cluster, as the application needs them. The node implements it."""
 
-    def user_of(self, login: str) -> str:
+    def user_for_login_token(self, login: str) -> str:
         """The user who has this login; empty if the login has ended."""
 
     def access_info(self, caller: Caller) -> dict[str, object]:

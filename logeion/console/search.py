@@ -13,8 +13,8 @@ from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
 from logeion.wire.records import Record, decode_batch_records
 
-from .contains import has_hex, has_text
-from .fields import has_field
+from .contains import has_text, matches_hex_search
+from .fields import json_field_matches
 from .shapes import Found, Search, Shown, ShownRecord
 
 # The budget of one request in bytes of records. Each record and each batch counts as some further bytes.
@@ -40,7 +40,7 @@ def search_records(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found |
     found = found or Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True)
     budget = BUDGET * wanted.share
     while found.low < found.high and not _has_reached_limit(found, wanted) and budget > 0:
-        batch = _last_batch(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
+        batch = _last_batch_in_range(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
         if batch is None:
             _mark_range_searched(found, wanted, found.low, found.high)
             break
@@ -56,7 +56,7 @@ def _has_reached_limit(found: Found, wanted: Search) -> bool:
     return len(found.records) - undecided >= wanted.limit or 0 < wanted.undecided_max <= undecided
 
 
-def _last_batch(batch_at: BatchAt, low: int, high: int) -> ByteRange | None:
+def _last_batch_in_range(batch_at: BatchAt, low: int, high: int) -> ByteRange | None:
     """The last batch with offsets in this range. Compaction may have left a gap of any length before ``high``."""
 
     def is_past_range(offset: int) -> bool:
@@ -95,7 +95,7 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
         cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, searchable_parts(record)))
         if not found.low <= record.offset < found.high:
             continue
-        if not (wanted.contains or wanted.field) or (not header.is_control and may_match(record, wanted)):
+        if not (wanted.contains or wanted.field) or (not header.is_control and may_match_filters(record, wanted)):
             visible = _format_record(record, header, transaction, wanted)
             visible = _attach_raw_bytes(visible, record, wanted, found) if wanted.whole_bytes else visible
             undecided = bool(wanted.undecided_max) and not record_contains_text(record, wanted)
@@ -122,7 +122,7 @@ def record_contains_text(record: Record, wanted: Search) -> bool:
     text, parts = wanted.contains, searchable_parts(record)
     if any(has_text(part, text) for part in parts):
         return True
-    as_hex = {place for place, part in enumerate(parts) if has_hex(part, text)}
+    as_hex = {place for place, part in enumerate(parts) if matches_hex_search(part, text)}
     if as_hex and wanted.undecided_max:
         as_hex -= {place for place, whole in enumerate(schema_framed_parts(record)) if whole}
     return bool(as_hex) or (
@@ -130,7 +130,7 @@ def record_contains_text(record: Record, wanted: Search) -> bool:
     )
 
 
-def may_match(record: Record, wanted: Search) -> bool:
+def may_match_filters(record: Record, wanted: Search) -> bool:
     """Whether the record passes the filters, or may pass them when the node that asks has decoded it."""
     if (
         wanted.contains
@@ -138,7 +138,7 @@ def may_match(record: Record, wanted: Search) -> bool:
         and not record_contains_text(record, wanted)
     ):
         return False
-    if not wanted.field or has_field(record.value or b"", wanted.field, wanted.equals):
+    if not wanted.field or json_field_matches(record.value or b"", wanted.field, wanted.equals):
         return True
     return bool(wanted.whole_bytes) and schema_framed_parts(record)[1] is not None
 

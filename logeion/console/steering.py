@@ -104,7 +104,7 @@ class Target(msgspec.Struct, frozen=True):
         return f"{self.actor} on node {self.node}" if self.actor else f"node {self.node}"
 
     @property
-    def name(self) -> str:
+    def qualified_name(self) -> str:
         """A name that means only this target."""
         return f"{self.actor}@{self.node}" if self.actor else str(self.node)
 
@@ -193,7 +193,7 @@ class Steering(Protocol):
     async def read_log_or_trace(self, target: str, after_us: int, *, trace: bool) -> Lines:
         """An actor's log or trace. A trace begins with the first call, and ends a few seconds after the last call."""
 
-    async def execute_order(self, order: Order, *, chaos: bool) -> Fault:
+    async def execute_fault_order(self, order: Order, *, chaos: bool) -> Fault:
         """Carry out the order."""
 
     async def stop_node(self, order: NodeOrder) -> None:

@@ -22,7 +22,7 @@ class _OneActor(msgspec.Struct):
     after_us: Annotated[int, msgspec.Meta(ge=0, le=2**62)] = 0
 
 
-def steering_routes(steering: Steering) -> list[Route]:
+def build_actor_and_fault_routes(steering: Steering) -> list[Route]:
     """The routes; docs/reference/http-api.md describes them."""
 
     async def get_actor_tree(call: Call) -> object:
@@ -39,11 +39,11 @@ def steering_routes(steering: Steering) -> list[Route]:
     async def get_faults(call: Call) -> object:
         return steering.list_faults()
 
-    async def execute_order(call: Call, *, chaos: bool) -> object:
+    async def post_fault_order(call: Call, *, chaos: bool) -> object:
         order, verbs = call.parse_body(Order), CHAOS_VERBS if chaos else ACTOR_VERBS
         if order.verb not in verbs:
             raise HttpError(400, f"this route cannot {order.verb}", f"its verbs are {', '.join(verbs)}")
-        return await steering.execute_order(order, chaos=chaos)
+        return await steering.execute_fault_order(order, chaos=chaos)
 
     async def stop_node(call: Call) -> object:
         order = call.parse_body(NodeOrder)
@@ -54,9 +54,9 @@ def steering_routes(steering: Steering) -> list[Route]:
         Route("/api/node", Need.WRITE, stop_node),
         Route("/api/tree", Need.READ, get_actor_tree),
         Route("/api/actor", Need.READ, get_actor),
-        Route("/api/actor", Need.WRITE, partial(execute_order, chaos=False)),
+        Route("/api/actor", Need.WRITE, partial(post_fault_order, chaos=False)),
         Route("/api/actor/log", Need.RECORDS, partial(get_log_or_trace, trace=False)),
         Route("/api/actor/trace", Need.RECORDS, partial(get_log_or_trace, trace=True)),
         Route("/api/chaos", Need.READ, get_faults),
-        Route("/api/chaos", Need.WRITE, partial(execute_order, chaos=True)),
+        Route("/api/chaos", Need.WRITE, partial(post_fault_order, chaos=True)),
     ]

@@ -49,7 +49,7 @@ class Recent(Generic[Result]):
         self._good_until = -math.inf
         self._expiry: asyncio.TimerHandle | None = None
 
-    async def get(self) -> Result:
+    async def get_or_refresh(self) -> Result:
         """A new result; the last one if that is recent, or if a silent node delays the new one."""
         loop, last = asyncio.get_running_loop(), self._last
         if last is not None and loop.time() < self._good_until:

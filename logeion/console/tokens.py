@@ -43,7 +43,7 @@ def write_token_files(data_dir: Path, token: str) -> None:
                 file.write(text + "\n")
 
 
-def find_token(data_dir: str, host: str, port: int) -> str:
+def find_admin_token(data_dir: str, host: str, port: int) -> str:
     """The token that a command sends to the admin HTTP at this address; empty if there is none.
 
     That is ``$LOGEION_ADMIN_TOKEN``, else the admin token in ``data_dir``. A broker names both the directory and the

@@ -90,7 +90,7 @@ class View(Protocol):
     def node(self) -> int:
         """The node's id."""
 
-    def actors(self) -> list[ActorRow]:
+    def local_actors(self) -> list[ActorRow]:
         """All actors of this host, the supervisor first."""
 
     def not_ready_reasons(self) -> list[str]:
@@ -102,7 +102,7 @@ class View(Protocol):
     def cluster_state(self) -> ClusterRow:
         """The cluster's state according to the metadata log."""
 
-    def metrics(self) -> list[Metric]:
+    def node_metrics(self) -> list[Metric]:
         """The metrics of this node."""
 
     def cluster_metrics(self) -> list[Metric]:

@@ -125,7 +125,7 @@ class Cells:
         }
         parse = _parse_json if kind == "json" else parsers[kind]
 
-        def convert(cell: str) -> Any:
+        def convert_cell(cell: str) -> Any:
             if not (text := cell.strip()) or text in self._options.nulls:
                 return None
             try:
@@ -146,7 +146,7 @@ class Cells:
                 hint = f"keep a Unix time as a number: --type '{column}=integer'; else {hint}"
             raise CellError(f"is no {kind}", hint)
 
-        return convert
+        return convert_cell
 
     def _resolve_ambiguity(self, option: str, readings: dict[str, T]) -> T:
         """The reading that fits the rest of the file. ``readings`` has them by the option's value."""

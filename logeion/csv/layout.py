@@ -48,7 +48,9 @@ def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None
     quotes = not (boxed or options.no_quotes)
     first_row = options.header_row or 1 + bool(declared)
     tables = {
-        separator: _select_rows(split_into_records(lines, separator, quotes, last), first_row, options, boxed=boxed)
+        separator: _header_and_data_rows(
+            split_into_records(lines, separator, quotes, last), first_row, options, boxed=boxed
+        )
         for separator in ("|" if boxed else given or SEPARATORS)
     }
     separator = _detect_separator(tables, options)
@@ -58,8 +60,8 @@ def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None
     below = [record.cells for number, record in rows.items() if number > header]
     if _has_unnamed_index(names, below):
         names[0] = "column_1"
-    widths = _find_row_widths(names, below, boxed=boxed)
-    doubts = _list_doubts(rows, header, names, options, separator_given=bool(given))
+    widths = _allowed_row_widths(names, below, boxed=boxed)
+    doubts = _layout_guess_warnings(rows, header, names, options, separator_given=bool(given))
     return Layout(separator, quotes, boxed, header, names, widths, doubts)
 
 
@@ -69,7 +71,7 @@ def _read_declared_separator(lines: list[str]) -> str | None:
     return declared[1] if declared else None
 
 
-def _select_rows(records: Iterable[Record], first_row: int, options: Options, *, boxed: bool) -> Rows:
+def _header_and_data_rows(records: Iterable[Record], first_row: int, options: Options, *, boxed: bool) -> Rows:
     """The rows that may be the header or data."""
     return {
         number: record
@@ -100,7 +102,7 @@ def _has_unnamed_index(names: list[str], below: list[list[str]]) -> bool:
     return not names[0] and bool(below) and all(cells[0] for cells in below)
 
 
-def _find_row_widths(names: list[str], below: list[list[str]], *, boxed: bool) -> set[int]:
+def _allowed_row_widths(names: list[str], below: list[list[str]], *, boxed: bool) -> set[int]:
     """How many cells a row may have."""
     # Some programs end each row with a separator, but not the header; or the other way round.
     named = max(column for column, name in enumerate(names, 1) if name or column == 1)
@@ -109,7 +111,9 @@ def _find_row_widths(names: list[str], below: list[list[str]], *, boxed: bool) -
     return {len(names), usual} if trailing else {len(names)}
 
 
-def _list_doubts(rows: Rows, header: int, names: list[str], options: Options, *, separator_given: bool) -> list[str]:
+def _layout_guess_warnings(
+    rows: Rows, header: int, names: list[str], options: Options, *, separator_given: bool
+) -> list[str]:
     """Notes on a guessed separator or header that may be wrong."""
     doubts = []
     for rare in _RARE_SEPARATORS if len(names) == 1 and not separator_given else ():
@@ -205,7 +209,11 @@ def _detect_header_row(rows: Rows, options: Options) -> int:
                     f"--skip-row {number} leaves the row out, --header-row {number} makes it the header, "
                     f"and --header-row {header} keeps it as data",
                 )
-    if not wanted and (other := _find_later_header(rows, header)) is not None and _is_preface(rows, header, other):
+    if (
+        not wanted
+        and (other := _find_later_header(rows, header)) is not None
+        and _rows_are_preamble(rows, header, other)
+    ):
         raise CsvError(f"the header may be row {header} or row {other}", choose.format(other))
     return header
 
@@ -228,18 +236,21 @@ def _find_later_header(rows: Rows, header: int) -> int | None:
     return None
 
 
-def _is_preface(rows: Rows, header: int, later: int) -> bool:
+def _rows_are_preamble(rows: Rows, header: int, later: int) -> bool:
     """Whether the rows before ``later`` are surely remarks. A real header may begin with "#" too."""
     if later == header + 1 and _COMMENTED_NAMES.fullmatch(rows[header].text.strip()):
         return False
     above = [record for number, record in rows.items() if header <= number < later]
     below = [record.cells for number, record in rows.items() if number > later]
 
-    def name_style(cell: str) -> tuple[bool, bool]:
+    def naming_style_of_cell(cell: str) -> tuple[bool, bool]:
         return bool(_NAME.fullmatch(cell)), cell[:1].islower()
 
     stands_out = len(below) > 1 and any(
-        all(at < len(cells) and cells[at] and name_style(cells[at]) != name_style(name) for cells in below)
+        all(
+            at < len(cells) and cells[at] and naming_style_of_cell(cells[at]) != naming_style_of_cell(name)
+            for cells in below
+        )
         for at, name in enumerate(rows[later].cells)
     )
     is_prose = ", " in above[0].text and ", " not in rows[later].text and above[0].cells[-1].count(" ") > 1

@@ -198,13 +198,13 @@ class Reader:
             if self._layout is None and (wanted > len(self._lines) or wanted > 1000 * SAMPLE_LINES):
                 raise CsvError(f"the first {wanted:,} lines have no whole row", "check the file's quotes")
             wanted *= 2
-        self._name_columns(self._layout)
+        self._resolve_column_names(self._layout)
         self.notes += self._layout.doubts
         if options.totals != "keep":
             self._totals = Totals(options.totals == "skip" or self._layout.boxed, set(self._unnamed))
         return True
 
-    def _name_columns(self, layout: Layout) -> None:
+    def _resolve_column_names(self, layout: Layout) -> None:
         options, place = self._options, f"row {layout.header}" if layout.header else "--columns"
         names = {at: name for at, name in enumerate(layout.names) if name}
         self._unnamed = [at for at in range(max(layout.widths)) if at not in names]

@@ -96,8 +96,8 @@ class Totals:
             return None
         all_figures = len(row.figures) == len(row.others)
         if row.label_is_first and row.label_is_bare and (all_figures or not all(row.others.values())):
-            return self._judge_by_label(row), row.label
-        verdict = self._judge_by_sums(row)
+            return self._classify_by_label(row), row.label
+        verdict = self._classify_by_sums(row)
         return None if verdict is None else (verdict, row.label)
 
     def _parse_labelled_row(self, cells: list[str]) -> _LabelledRow | None:
@@ -118,7 +118,7 @@ class Totals:
             has_gaps=any(not cell and at not in self._sparse for at, cell in others.items()),
         )
 
-    def _judge_by_label(self, row: _LabelledRow) -> Verdict:
+    def _classify_by_label(self, row: _LabelledRow) -> Verdict:
         """A row that clearly looks like a total is one, unless the known sums contradict it."""
         summed = any(":" not in cell and (at, mark) in self._sums for at, cell in row.figures.items() for mark in ".,")
         unknown = not (self.complete and summed)
@@ -132,7 +132,7 @@ class Totals:
             return Verdict.TOTAL
         return Verdict.UNEQUAL
 
-    def _judge_by_sums(self, row: _LabelledRow) -> Verdict | None:
+    def _classify_by_sums(self, row: _LabelledRow) -> Verdict | None:
         """A row that may be data needs more evidence than its label."""
         matches = self._find_matching_sums(row.figures, 1e-9)
         all_match = len(matches) == len(row.figures) and any(value for _, value in matches)

@@ -62,7 +62,7 @@ def become_tree_root() -> None:
     _prctl(PR_SET_CHILD_SUBREAPER, 1)
 
 
-def end_with_parent(number: int = signal.SIGKILL) -> None:
+def signal_on_parent_exit(number: int = signal.SIGKILL) -> None:
     """Have this process killed when its parent ends, or sent another signal.
 
     Only for main threads whose parent's forking thread never ends: the signal comes with the end of that thread.
@@ -101,7 +101,7 @@ def raise_descriptor_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, DESCRIPTORS_MAX), hard))
 
 
-def children(pid: int) -> list[int]:
+def child_pids(pid: int) -> list[int]:
     """The direct children of a process."""
     if not _LISTS_CHILDREN:
         return [int(name) for name in os.listdir("/proc") if name.isdigit() and _is_child(int(name), pid)]
@@ -115,7 +115,7 @@ def _is_child(pid: int, parent: int) -> bool:
     return _read_stat_fields(f"/proc/{pid}/stat")[1:2] == [str(parent)]
 
 
-def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
+def pids_with_descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
     """These processes and all below them. ``of_threads``: also those that another thread than the main one forked."""
     found = list(pids)
     for pid in found:
@@ -124,13 +124,13 @@ def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
             with contextlib.suppress(OSError):
                 threads = [int(name) for name in os.listdir(f"/proc/{pid}/task")]
         for thread in threads:
-            found += children(thread)
+            found += child_pids(thread)
     return found
 
 
 def has_live_descendants() -> bool:
     """Whether a process that was forked below this one still runs. Only for the head of a tree that is being ended."""
-    return bool(children(os.getpid()))
+    return bool(child_pids(os.getpid()))
 
 
 def watch_process_exits(pids: Sequence[int], life: Path) -> dict[int, int]:
@@ -183,7 +183,7 @@ def activity(pid: int) -> tuple[str, int]:
     return states, int(fields[11]) + int(fields[12]) if fields else 0
 
 
-def is_stopped(pid: int) -> bool:
+def is_process_suspended(pid: int) -> bool:
     """Whether the process was stopped by a signal or a debugger, and does nothing until it is let go on."""
     return _read_stat_fields(f"/proc/{pid}/stat")[:1] in (["T"], ["t"])
 
@@ -225,7 +225,7 @@ def create_flag_fd() -> int:
     return os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
 
-def set_flag(flag: int) -> None:
+def set_event_flag(flag: int) -> None:
     """Put the flag up, until ``test_and_clear_flag``."""
     os.eventfd_write(flag, 1)
 
@@ -301,7 +301,7 @@ def send_descriptor(inbox: socket.socket, descriptor: int, data: bytes) -> None:
 MORE: int = socket.MSG_MORE
 
 
-def read_into(source: int, room: memoryview, position: int) -> int:
+def pread_into_buffer(source: int, room: memoryview, position: int) -> int:
     """Fill ``room`` from this position of a file. Returns the bytes read, which are fewer at the end of the file."""
     return os.preadv(source, [room], position)
 
@@ -379,7 +379,7 @@ def write_buffers(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at:
     return os.pwrite(fd, pieces[0], at) if len(pieces) == 1 else os.pwritev(fd, pieces, at)
 
 
-def is_cached(fd: int, position: int, size: int) -> bool:
+def is_in_page_cache(fd: int, position: int, size: int) -> bool:
     """Whether these bytes are in the page cache; True where that cannot be told.
 
     Reads one byte in each readahead window, and never waits for the disk. A byte that is missing makes the kernel begin
@@ -473,7 +473,7 @@ def _raise_errno_if(failed: int) -> None:
         raise OSError(number, os.strerror(number))
 
 
-def dirty_bytes() -> int:
+def dirty_page_cache_bytes() -> int:
     """How much the page cache has to write to devices."""
     with open("/proc/meminfo", "rb") as source:
         return int(source.read().partition(b"\nDirty:")[2].split(None, 1)[0]) * 1024
@@ -496,7 +496,7 @@ def avoid_huge_pages(pages: mmap.mmap) -> None:
         pages.madvise(mmap.MADV_NOHUGEPAGE)
 
 
-def give_back_memory() -> None:
+def release_free_heap_memory() -> None:
     """Return the heap's free pages to the system. glibc keeps those that lie between used ones; musl does not."""
     if hasattr(_libc, "malloc_trim"):
         _libc.malloc_trim(ctypes.c_size_t(0))
@@ -508,11 +508,11 @@ def sync_directory(fd: int) -> None:
     _check_ext4_journal(fd)
 
 
-def copy_range(source: int, target: int, size: int, at: int) -> int:
+def copy_file_range(source: int, target: int, size: int, at: int) -> int:
     """Copy up to ``size`` bytes at position ``at`` of one file to the same position of the other. Returns the bytes
     copied; 0 at the source's end."""
     copied = _call_if_supported("copy_file_range", source, target, size, at, at)
-    return portable.copy_range(source, target, size, at) if copied is None else copied
+    return portable.copy_file_range(source, target, size, at) if copied is None else copied
 
 
 @functools.cache
@@ -546,7 +546,7 @@ def mount_id(path: str) -> str:
     return ""
 
 
-def ignores_case(directory: Path) -> bool:
+def is_case_insensitive(directory: Path) -> bool:
     """Whether the disk takes two names in this directory for one if they differ only in case.
 
     A Mac's folder in a container does. That folder is a mount point, so only the names inside it can tell.

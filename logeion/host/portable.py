@@ -97,7 +97,7 @@ def become_tree_root() -> None:
     boot_id()
 
 
-def end_with_parent(number: int = signal.SIGKILL) -> None:
+def signal_on_parent_exit(number: int = signal.SIGKILL) -> None:
     """A thread waits for the end of the parent, or of another process above in the same tree."""
     ends = _kin.above[_kin.head :]
     if not ends:
@@ -150,11 +150,11 @@ def raise_descriptor_limit() -> None:
         wanted //= 2
 
 
-def children(pid: int) -> list[int]:
+def child_pids(pid: int) -> list[int]:
     return [int(row[0]) for row in _run_ps("ppid") if int(row[1]) == pid]
 
 
-def descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
+def pids_with_descendants(pids: Iterable[int], *, of_threads: bool = False) -> list[int]:
     """An orphan belongs to the process that leads its process group."""
     found = list(pids)
     below: dict[int, list[int]] = {}
@@ -194,7 +194,7 @@ def watch_process_exits(pids: Sequence[int], life: Path) -> dict[int, int]:
 
 def kill_child(pid: int, parent: int) -> bool:
     """Between the look and the signal the pid could change hands, in theory."""
-    if pid not in children(parent):
+    if pid not in child_pids(parent):
         return False
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)
@@ -223,7 +223,7 @@ def _parse_cpu_centiseconds(used: str) -> int:
     return round(100 * (86_400 * int(days or 0) + seconds))
 
 
-def is_stopped(pid: int) -> bool:
+def is_process_suspended(pid: int) -> bool:
     return activity(pid)[0] in ("T", "t")
 
 
@@ -276,7 +276,7 @@ def create_flag_fd() -> int:
     return reading
 
 
-def set_flag(flag: int) -> None:
+def set_event_flag(flag: int) -> None:
     with contextlib.suppress(BlockingIOError):
         os.write(_flags[flag], b"!")
 
@@ -347,7 +347,7 @@ def send_descriptor(inbox: socket.socket, descriptor: int, data: bytes) -> None:
 MORE: int = 0
 
 
-def read_into(source: int, room: memoryview, position: int) -> int:
+def pread_into_buffer(source: int, room: memoryview, position: int) -> int:
     """With one more copy."""
     data = os.pread(source, len(room), position)
     room[: len(data)] = data
@@ -423,7 +423,7 @@ def write_buffers(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at:
     return os.pwrite(fd, pieces[0] if len(pieces) == 1 else b"".join(pieces), at)
 
 
-def is_cached(fd: int, position: int, size: int) -> bool:
+def is_in_page_cache(fd: int, position: int, size: int) -> bool:
     return True
 
 
@@ -470,7 +470,7 @@ def check_writeback_error(fd: int) -> None:
     sync_data(fd)
 
 
-def dirty_bytes() -> int:
+def dirty_page_cache_bytes() -> int:
     return 0
 
 
@@ -484,7 +484,7 @@ def avoid_huge_pages(pages: mmap.mmap) -> None:
     """Nothing: macOS uses huge pages only on request."""
 
 
-def give_back_memory() -> None:
+def release_free_heap_memory() -> None:
     """POSIX has no call for that."""
 
 
@@ -492,7 +492,7 @@ def sync_directory(fd: int) -> None:
     sync_data(fd)
 
 
-def copy_range(source: int, target: int, size: int, at: int) -> int:
+def copy_file_range(source: int, target: int, size: int, at: int) -> int:
     data = os.pread(source, min(size, PIECE), at)
     return os.pwrite(target, data, at) if data else 0
 
@@ -502,11 +502,11 @@ _SYSTEM_PATH = ("/usr/sbin", "/sbin")
 
 
 def boot_id() -> str:
-    return _boot_id()
+    return _read_boot_id()
 
 
 @functools.cache
-def _boot_id() -> str:
+def _read_boot_id() -> str:
     """``sysctl`` knows it, under a name that depends on the system. An unknown id stands for a crash."""
     environment = os.environ | {"PATH": os.pathsep.join([*os.get_exec_path(), *_SYSTEM_PATH])}
     for name in ("kern.bootsessionuuid", "kernel.random.boot_id"):
@@ -527,7 +527,7 @@ def mount_id(path: str) -> str:
     return ""
 
 
-def ignores_case(directory: Path) -> bool:
+def is_case_insensitive(directory: Path) -> bool:
     """Looks for the directory itself by a name in other letters."""
     for folder in (directory, *directory.parents):
         other = folder.with_name(folder.name.swapcase()) if folder.name else folder

@@ -71,7 +71,7 @@ class TopicConfig(msgspec.Struct, frozen=True):
         needed = [need for need in self.needs if need.only_for is None or need.only_for(self.parse(text))]
         return {need.feature: need.level for need in sorted(needed, key=lambda need: need.level)}
 
-    def field_values(self, text: str) -> dict[str, object]:
+    def to_log_config_fields(self, text: str) -> dict[str, object]:
         """The fields of ``LogConfig`` that this value sets; raises ``ConfigError``."""
         value: Any = self.parse(text)
         if self.convert is not None:
@@ -132,19 +132,19 @@ _PARSERS: dict[str, Callable[[str], Value]] = {
 
 
 def range_validator(low: float, high: float) -> Callable[[Value], str]:
-    def check(value: Value) -> str:
+    def range_error_text(value: Value) -> str:
         # written so that NaN fails
         fine = isinstance(value, (int, float)) and low <= value <= high
         return "" if fine else f"must be between {low} and {high}"
 
-    return check
+    return range_error_text
 
 
 def choice_validator(*allowed: str) -> Callable[[Value], str]:
-    def check(value: Value) -> str:
+    def choice_error_text(value: Value) -> str:
         return "" if value in allowed else f"must be one of {', '.join(allowed)}"
 
-    return check
+    return choice_error_text
 
 
 def _check_cleanup_policy(value: Value) -> str:
@@ -648,7 +648,7 @@ BROKER_ONLY: dict[str, TopicConfig] = _index_by_name(
 BROKER_NAMES: dict[str, str] = {row.broker: key for key, row in (TOPIC_CONFIGS | BROKER_ONLY).items() if row.broker}
 
 
-def validate(name: str, value: str) -> Value:
+def parse_topic_config_value(name: str, value: str) -> Value:
     """The parsed value of a topic config; raises ``ConfigError``, also for an unknown key."""
     return _get_config_definition(name).parse(value)
 
@@ -715,7 +715,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         level, default = levels.get(self.compression_type, (0, 0))
         return None if level == default else level
 
-    def local_retention(self) -> tuple[int, int]:
+    def local_retention_ms_and_bytes(self) -> tuple[int, int]:
         """The milliseconds and the bytes that a tiered log keeps on disk; a negative value is no limit."""
         return (
             self.retention_ms if self.local_retention_ms == SAME_AS_TOTAL else self.local_retention_ms,
@@ -729,7 +729,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         if not VALIDATION_CONFIGS.keys().isdisjoint(configs):
             fields["subject_strategies"], fields["checked_payloads"] = _parse_schema_validation(configs)
         for name, text in configs.items():
-            fields |= (BROKER_ONLY.get(name) or _get_config_definition(name)).field_values(text)
+            fields |= (BROKER_ONLY.get(name) or _get_config_definition(name)).to_log_config_fields(text)
         if is_true(configs.get(TIERED)):
             # The Controller refuses both together, but it does not see the defaults in another node's file.
             fields["compact"] = False

@@ -28,7 +28,7 @@ from .formats import checkpoints, names, producer_snapshot
 from .formats.epochs import EpochCache
 from .formats.tier_state import TierState
 from .restart.durability import Durability
-from .restart.opening import Opened, lock_directory, make_directory, recover
+from .restart.opening import Opened, lock_directory, make_directory, recover_log
 from .restart.replay import ProducerStateManager
 from .restart.snapshots import Snapshots
 from .transactions.aborts import Aborts
@@ -49,10 +49,10 @@ class Log:
     """Made by ``Log.open``. Offsets are absolute, sizes and positions bytes, times milliseconds since 1970.
 
     ``start_offset`` ≤ ``last_stable_offset`` ≤ ``high_watermark`` ≤ ``end_offset``. A power cut loses no record below
-    ``synced_end``. ``fatal_error`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
+    ``synced_end_offset``. ``fatal_error`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
     could tolerate.
 
-    In a tiered log the records from ``start_offset`` up to ``local_start`` are only in the store. The last stable
+    In a tiered log the records from ``start_offset`` up to ``local_start_offset`` are only in the store. The last stable
     offset may lie among them, but the high watermark never does.
     """
 
@@ -91,7 +91,7 @@ class Log:
             segments,
             durability,
             self.lock,
-            self.snapshots,
+            self.producer_snapshots,
             self.watermark,
             self.state,
             self._appender,
@@ -133,7 +133,7 @@ class Log:
         make_directory(store, create)
         lock_fd = lock_directory(store)
         try:
-            opened = recover(
+            opened = recover_log(
                 store,
                 config,
                 now_ms=now_ms,
@@ -163,17 +163,17 @@ class Log:
         if store.is_blank:
             self.durability.init_recovery_point()
             return
-        had_marker = store.files.exists(store.path(names.CLEAN_SHUTDOWN))
-        if store.read(names.EPOCHS, 1 << 24) != self.epochs.encode():
+        had_marker = store.files.exists(store.file_path(names.CLEAN_SHUTDOWN))
+        if store.read_small_file(names.EPOCHS, 1 << 24) != self.leader_epoch_cache.encode():
             self.state.write_epochs()
-        with self._truncation_guard():
-            self._truncation.finish_reset(opened.found.log_start, self._now_ms)
+        with self._guard_truncation():
+            self._truncation.finish_interrupted_reset(opened.found.log_start, self._now_ms)
         # A repair, recovery or an interrupted truncation may have shortened the log.
         cleaner_checkpoint.reset_if_above(store, self.end_offset)
         if failure is not None:
             # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
             if failure.boot_id and failure.synced_end < self.end_offset:
-                self.truncate(max(failure.synced_end, self.local_start))
+                self.truncate(max(failure.synced_end, self.local_start_offset))
                 if self.end_offset <= (gaps.read_saved_end(store) or 0):
                     self.roll()  # the log may end in a gap now, and then only a segment's name tells its end
             self.durability.rewrite_in_doubt_range(self.segment_files)
@@ -194,7 +194,7 @@ class Log:
         self.links.leave_and_clean_up()
         self.durability.on_truncated(self.end_offset)
         self.durability.advance_saved_synced_end()
-        self.state.write_state()
+        self.state.write_partition_state()
 
     def _rewrite_recovery_point(self) -> None:
         try:
@@ -203,7 +203,7 @@ class Log:
         except StorageError as error:
             if self.fatal_error is not None or not is_disk_full(error):
                 raise
-            self.store.warn(str(error))  # the log must open, so that retention can make room
+            self.store.record_warning(str(error))  # the log must open, so that retention can make room
 
     # What the parts keep ---------------------------------------------------------------------------------------------
 
@@ -224,7 +224,7 @@ class Log:
         return self.segment_files.size
 
     @property
-    def generation(self) -> int:
+    def segments_generation(self) -> int:
         return self.segment_files.generation
 
     @property
@@ -232,8 +232,8 @@ class Log:
         return self.segment_files.start
 
     @property
-    def local_start(self) -> int:
-        return self.segment_files.local_start
+    def local_start_offset(self) -> int:
+        return self.segment_files.local_start_offset
 
     @property
     def tier_id(self) -> str:
@@ -244,7 +244,7 @@ class Log:
         return self.segment_files.end
 
     @property
-    def synced_end(self) -> int:
+    def synced_end_offset(self) -> int:
         return self.durability.synced_end
 
     @property
@@ -256,15 +256,15 @@ class Log:
         return self.lock.resting
 
     @property
-    def producers(self) -> ProducerStates:
+    def producer_states(self) -> ProducerStates:
         return self.producer_state.producers
 
     @property
-    def aborts(self) -> Aborts:
+    def aborted_transactions(self) -> Aborts:
         return self.producer_state.aborts
 
     @property
-    def snapshots(self) -> Snapshots:
+    def producer_snapshots(self) -> Snapshots:
         return self.producer_state.snapshots
 
     @property
@@ -273,14 +273,14 @@ class Log:
 
     @property
     def last_stable_offset(self) -> int:
-        return self.watermark.last_stable
+        return self.watermark.last_stable_offset
 
     @property
-    def epoch(self) -> int:
+    def leader_epoch(self) -> int:
         return self.state.epoch
 
     @property
-    def epochs(self) -> EpochCache:
+    def leader_epoch_cache(self) -> EpochCache:
         return self.state.epochs
 
     @property
@@ -294,7 +294,7 @@ class Log:
 
         Raises ``FencedLeaderEpochError`` for an epoch below one this log has seen, ``StorageError``.
         """
-        self.lock.ensure_usable()
+        self.lock.ensure_log_open()
         self.state.begin_epoch(epoch)
 
     def append(self, view: Data, header: BatchHeader, *, epoch: int, now_ms: int) -> AppendInfo:
@@ -316,12 +316,12 @@ class Log:
         """
         self._now_ms = now_ms
         try:
-            self.lock.ensure_usable()
+            self.lock.ensure_log_open()
         except StorageError as error:
             return [error] * len(batches)
-        if epoch != self.epoch:
-            kind = FencedLeaderEpochError if epoch < self.epoch else UnknownLeaderEpochError
-            refusal = kind(f"the log is in leader epoch {self.epoch}, but the batch is for epoch {epoch}")
+        if epoch != self.leader_epoch:
+            kind = FencedLeaderEpochError if epoch < self.leader_epoch else UnknownLeaderEpochError
+            refusal = kind(f"the log is in leader epoch {self.leader_epoch}, but the batch is for epoch {epoch}")
             return [refusal] * len(batches)
         return self._appender.append_produced(batches, self.config, now_ms, inspected=inspected)
 
@@ -332,21 +332,21 @@ class Log:
         a wrong CRC or an offset that does not follow, ``StorageError``. Unless it ``may_sync``, it raises
         ``SyncNeededError`` for the rare batches that need a sync first, such as those of a new leader epoch.
         """
-        self.lock.ensure_usable()
+        self.lock.ensure_log_open()
         self._now_ms = now_ms
         whole = view if isinstance(view, bytes) and len(view) <= COPIED_BYTES else memoryview(view)
-        start, latest = self.start_offset, self.epochs.latest
+        start, latest = self.start_offset, self.leader_epoch_cache.latest_epoch
         headers = list(iter_headers(whole))
         if headers and start == self.end_offset and headers[0][1].base_offset < start <= headers[0][1].last_offset:
             # A log without records may start in the middle of a batch. The leader sends the whole batch.
             if not may_sync:
                 raise SyncNeededError
-            self.reset(headers[0][1].base_offset)
+            self.clear_and_start_at(headers[0][1].base_offset)
         self._appender.append_fetched(whole, headers, latest, self.config, now_ms, may_sync)
         if start > self.start_offset:
             # The records of that batch before the log start stay deleted.
             self.watermark.advance(start)
-            self.delete_before(start)
+            self.delete_records_before(start)
         return self.end_offset
 
     def would_roll_by_age(self, header: BatchHeader) -> bool:
@@ -361,26 +361,26 @@ class Log:
 
         Raises ``StorageError``; the log is then as before.
         """
-        self.lock.ensure_usable()
+        self.lock.ensure_log_open()
         self._appender.roll()
 
     # Durability --------------------------------------------------------------------------------------------------
 
     @property
-    def durable_end(self) -> int:
+    def durable_end_offset(self) -> int:
         """The offset up to which this replica confirms records: the synced end with flush=ack, else the log's end."""
-        return self.synced_end if self.config.flush == "ack" else self.end_offset
+        return self.synced_end_offset if self.config.flush == "ack" else self.end_offset
 
     def is_sync_due(self, now_ms: int) -> bool:
         """Whether ``flush`` asks for a sync now. With flush=os only closed segments are synced, for a quick start."""
         if self.fatal_error is not None:
             return False
         if self.config.flush == "ack":
-            return self.synced_end < self.end_offset
+            return self.synced_end_offset < self.end_offset
         if self.config.flush == "interval":
             overdue = now_ms - self._last_sync_ms >= self.config.flush_ms
             full = self.durability.unsynced_records >= self.config.flush_messages
-            if self.synced_end < self.end_offset and (overdue or full):
+            if self.synced_end_offset < self.end_offset and (overdue or full):
                 self._last_sync_ms = now_ms
                 return True
             return False
@@ -397,7 +397,7 @@ class Log:
         Only one sync may run at a time. ``everything`` includes the active segment; this is the default unless
         flush=os and no entry in a journal waits for the segment's sync.
         """
-        self.lock.ensure_usable()
+        self.lock.ensure_log_open()
         if self.config.flush == "ack":
             self.durability.rewrite_in_doubt_range(self.segment_files)
         active = self.config.flush != "os" or bool(self.links.spent) if everything is None else everything
@@ -407,8 +407,10 @@ class Log:
         store = self.store
         dirty = [store.directory] if store.names_dirty else []
         if store.is_new:
-            dirty.append(store.parent)
-        handle = SyncHandle(end, self.generation, len(self.unsynced_segments), store.directory, dirty, store.files)
+            dirty.append(store.parent_directory)
+        handle = SyncHandle(
+            end, self.segments_generation, len(self.unsynced_segments), store.directory, dirty, store.files
+        )
         try:
             for segment in self.unsynced_segments:
                 # After a host crash indexes below the recovery point are trusted unchecked, so they are synced too.
@@ -416,21 +418,21 @@ class Log:
             if active:
                 handle.add_segment(self.active_segment, names.SEGMENT_FILES[:1])
             if store.id_dirty:
-                handle.add_file(store.path(names.METADATA))
+                handle.add_file(store.file_path(names.METADATA))
             if self.sync_covers_recovery_point:
-                self._add_recovery_point(handle)
+                self._add_recovery_point_to_sync(handle)
         except StorageError:
-            handle.discard()
+            handle.close_without_sync()
             raise
         store.names_dirty = store.is_new = store.id_dirty = False
         self.links.start_next_entry(end, self.active_segment.size)
         return handle
 
-    def _add_recovery_point(self, handle: SyncHandle) -> None:
+    def _add_recovery_point_to_sync(self, handle: SyncHandle) -> None:
         try:
             self.durability.draft_recovery_point(handle, max(handle.end, self.durability.stored_end))
         except StorageError as error:
-            self.store.warn(str(error))  # a lower point only makes the next start slower
+            self.store.record_warning(str(error))  # a lower point only makes the next start slower
 
     def advance_recovery_point(self) -> None:
         """Raise the recovery point over all that is synced, here and now. Raises ``StorageError``."""
@@ -442,19 +444,19 @@ class Log:
     def on_synced(self, handle: SyncHandle) -> int:
         """Take note of a sync that has succeeded; returns the synced end."""
         self.segment_files.ownership.check_current_thread()
-        if handle.generation != self.generation or self.fatal_error is not None:
-            return self.synced_end
+        if handle.generation != self.segments_generation or self.fatal_error is not None:
+            return self.synced_end_offset
         self.segment_files.on_sealed_synced(handle.sealed)
         self.durability.on_segments_synced(handle.end, self.end_offset)
         self.links.remove_retired_links(self.durability.stored_end)
         self.durability.commit_recovery_point(handle)
-        return self.synced_end
+        return self.synced_end_offset
 
     def sync(self) -> int:
         """Sync everything here and now; returns the synced end. Raises ``StorageError``, which is final."""
         handle = self.prepare_sync(everything=True)
         if handle is None:
-            return self.synced_end
+            return self.synced_end_offset
         try:
             handle.run()
         except StorageError as error:
@@ -475,20 +477,20 @@ class Log:
     def close_files_if_idle(self) -> bool:
         """Close all files, and give up the lock until the next use. Returns False if the log was used since the last
         call, or if something waits for a sync."""
-        if self.lock.was_used():
+        if self.lock.test_and_clear_used():
             return False
         self.links.leave_and_clean_up()
         # An error of the device is told to open files only, so nothing may wait for a sync.
         waits = (
             self.unsynced_segments
             or self.links.spent
-            or (self.config.flush != "os" and self.synced_end != self.end_offset)
+            or (self.config.flush != "os" and self.synced_end_offset != self.end_offset)
         )
         if waits or self.is_suspended or self.fatal_error is not None:
             return False
         self.active_segment.close()
         self.state.close()
-        self.lock.release_until_next_use(self.epoch)
+        self.lock.release_until_next_use(self.leader_epoch)
         return True
 
     # Offsets ---------------------------------------------------------------------------------------------------------
@@ -497,29 +499,29 @@ class Log:
         """Raise the high watermark to ``offset``, capped by the log's end; it never falls. Returns whether it moved."""
         moved = self.watermark.advance(offset)
         if moved:
-            self.state.write_state()
+            self.state.write_partition_state()
         return moved
 
-    def position_of(self, offset: int) -> tuple[int, int]:
+    def segment_and_position_of(self, offset: int) -> tuple[int, int]:
         """(segment, position) of the batch that holds ``offset``, or of the next batch, or of the log's end.
 
         Raises ``OffsetOutOfRangeError``, ``StorageError``.
         """
-        return self.segment_files.position_of(offset)
+        return self.segment_files.segment_and_position_of(offset)
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
         """(epoch, end): the largest known epoch not above ``epoch`` and the offset after its last record; -1, -1."""
-        return self.epochs.end_offset_for(epoch, self.end_offset)
+        return self.leader_epoch_cache.end_offset_for(epoch, self.end_offset)
 
     # Cutting the log -------------------------------------------------------------------------------------------------
 
-    def delete_before(self, offset: int) -> int:
+    def delete_records_before(self, offset: int) -> int:
         """DeleteRecords (KIP-107): move the log start to ``offset`` (-1: the high watermark), durably; returns it.
 
         Raises ``OffsetOutOfRangeError`` above the high watermark, ``StorageError``.
         """
-        self.lock.ensure_usable()
-        return self.retention.delete_before(offset)
+        self.lock.ensure_log_open()
+        return self.retention.delete_records_before(offset)
 
     def back_up_records_from(self, offset: int) -> str:
         """Keep the records from ``offset`` on through the next cut. Returns where. Raises ``StorageError``."""
@@ -530,15 +532,15 @@ class Log:
 
         A cut below the local start leaves an empty log at the log start.
         """
-        with self._truncation_guard():
+        with self._guard_truncation():
             self._truncation.truncate(offset, self.config, self._now_ms)
 
-    def reset(self, offset: int) -> None:
+    def clear_and_start_at(self, offset: int) -> None:
         """Empty the log and begin again at ``offset``, for a follower whose log ends before its leader's log starts."""
-        with self._truncation_guard():
-            self._truncation.reset(offset, self._now_ms)
+        with self._guard_truncation():
+            self._truncation.clear_and_start_at(offset, self._now_ms)
 
-    def reset_to_remote(
+    def clear_and_start_at_remote_end(
         self,
         offset: int,
         *,
@@ -553,15 +555,15 @@ class Log:
         """
         assert self.tier.is_enabled
         if log_start > offset:
-            self.reset(log_start)
+            self.clear_and_start_at(log_start)
             return
         producer_snapshot.check_integrity(snapshot)
         known = EpochCache.decode(EpochCache(epochs).encode())
         known.truncate_start(log_start)
         known.truncate_end(offset)
         to = TierState(log_start=log_start, floor=offset, epochs=known.entries, snapshot=snapshot, newest_ms=newest_ms)
-        with self._truncation_guard():
-            self._truncation.reset_tiered(to, self._now_ms)
+        with self._guard_truncation():
+            self._truncation.reset_tiered_log(to, self._now_ms)
 
     def set_tier_id(self, tier_id: str) -> None:
         """Take the topic's tier id from the current metadata; "" if it is not tiered. Raises ``StorageError``.
@@ -570,32 +572,32 @@ class Log:
         """
         if tier_id == self.tier_id and bool(tier_id) == self.tier.is_enabled:
             return
-        with self._truncation_guard():
+        with self._guard_truncation():
             if self.tier_id or not tier_id:
-                self.retention.delete_before(self.local_start)
+                self.retention.delete_records_before(self.local_start_offset)
                 self.tier.disable()
             if tier_id:
                 self.tier.enable(tier_id)
 
     @contextmanager
-    def _truncation_guard(self) -> Iterator[None]:
-        self.lock.ensure_usable()  # a log that cannot wake is as good as before
+    def _guard_truncation(self) -> Iterator[None]:
+        self.lock.ensure_log_open()  # a log that cannot wake is as good as before
         self.tier.allow_local_delete_below(-1)
         try:
             yield
         except StorageError as error:
             # The cut is half done, so the memory no longer matches the files. Only a new start can repair that.
-            self.durability.fence_log(error)
+            self.durability.mark_log_failed(error)
             raise
 
     def apply_retention(self, now_ms: int) -> int:
         """Remove segments by retention time and size, and files put aside earlier; returns the bytes removed."""
-        self.lock.ensure_usable()
+        self.lock.ensure_log_open()
         self._now_ms = now_ms
-        self.producers.expire(now_ms - self.config.producer_id_expiration_ms)
-        return self.retention.apply(self.config, now_ms)
+        self.producer_states.expire_idle_producers(now_ms - self.config.producer_id_expiration_ms)
+        return self.retention.delete_expired_segments(self.config, now_ms)
 
-    def configure(self, config: LogConfig) -> None:
+    def update_config(self, config: LogConfig) -> None:
         """Use this configuration from now on."""
         self.segment_files.ownership.check_current_thread()
         if config.flush == "ack" and self.config.flush != "ack" and self.durability.doubt is not None:
@@ -614,9 +616,9 @@ class Log:
 
     def mark_clean_shutdown(self) -> None:
         """The syncs of a clean close. The log must not change afterwards. Raises ``StorageError``."""
-        self.lock.ensure_usable()
+        self.lock.ensure_log_open()
         self.producer_state.write_snapshot(self.end_offset)
-        self.state.write_state()
+        self.state.write_partition_state()
         self.sync()
         self.links.remove_retired_links(self.end_offset)
         # After a clean stop a start does not rebuild the indexes.
@@ -626,7 +628,7 @@ class Log:
         marker = checkpoints.CleanShutdown(
             end=self.end_offset, segment=self.active_segment.base, size=self.active_segment.size
         )
-        self.store.replace(names.CLEAN_SHUTDOWN, checkpoints.encode_json(marker), durable=True)
+        self.store.replace_file(names.CLEAN_SHUTDOWN, checkpoints.encode_json(marker), durable=True)
         self.store.sync_directory()
 
     def close(self, *, clean: bool = True) -> None:

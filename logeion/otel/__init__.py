@@ -75,6 +75,6 @@ def _observe_metric(metric: telemetry.Counter | telemetry.Gauge, options: object
     if telemetry.tracer is None:
         return  # OpenTelemetry cannot remove an instrument
     fixed = {**SYSTEM, "messaging.operation.name": OPERATIONS[metric.name]} if metric.name in OPERATIONS else {}
-    for labels, value in metric.read().items():
+    for labels, value in metric.read_samples().items():
         named = {name: label for name, label in zip(metric.labels, labels, strict=True) if label}
         yield metrics.Observation(value, fixed | named)

@@ -17,7 +17,7 @@ from opentelemetry.context import Context
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 
 from logeion.client import telemetry
-from logeion.client.telemetry import ERROR, GROUP, PARTITION, TOPIC, Headers, error_type
+from logeion.client.telemetry import ERROR, GROUP, PARTITION, TOPIC, Headers, error_type_label
 
 from .headers import extract_context, inject_context
 
@@ -47,7 +47,7 @@ class Tracer:
         # Suppressing the instrumentation makes a new context, which is no ``_Scope``.
         if type(current) is _Scope or is_instrumentation_enabled():
             with self._guard:
-                parent, labels = _choose_parent(current, headers), _messaging_attributes("send", topic, "")
+                parent, labels = _choose_parent_context(current, headers), _messaging_attributes("send", topic, "")
                 if self._sampler_drops_children(ids := _span_context(parent)):
                     timer = _Timer(self._sending, labels, self._guard) if self._times_all else _NoSpan()
                     return timer, inject_context(headers, parent, ids)
@@ -56,10 +56,10 @@ class Tracer:
                 return span, inject_context(headers, span.context, span.context.ids)
         return _NoSpan(), headers
 
-    def add_context(self, headers: Headers) -> Headers:
+    def inject_trace_context(self, headers: Headers) -> Headers:
         if is_instrumentation_enabled():
             with self._guard:
-                return inject_context(headers, _choose_parent(context.get_current(), headers))
+                return inject_context(headers, _choose_parent_context(context.get_current(), headers))
         return headers
 
     def process(
@@ -118,7 +118,7 @@ class Tracer:
         return self._sampler[1]
 
 
-def _choose_parent(current: Context, headers: Headers) -> Context:
+def _choose_parent_context(current: Context, headers: Headers) -> Context:
     """The current context, except that a forwarded record stays in its own trace."""
     if headers and (given := extract_context(headers)):
         ids = _span_context(given)
@@ -187,7 +187,7 @@ class _Span:
         span, self._span = self._span, None
         if span is None:
             return
-        if kind := error_type(error):
+        if kind := error_type_label(error):
             with self._guard:
                 span.set_attribute(ERROR, kind)
                 span.set_status(trace.StatusCode.ERROR)
@@ -216,7 +216,7 @@ class _Timer(_NoSpan):
         began, self._began = self._began, None
         if began is not None:
             with self._guard:
-                kind = "" if error is None else error_type(error)
+                kind = "" if error is None else error_type_label(error)
                 self._durations.record(
                     time.perf_counter() - began, self._labels | {ERROR: kind} if kind else self._labels
                 )

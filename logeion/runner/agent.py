@@ -48,13 +48,13 @@ FAREWELL_S = 30.0
 class Agent(RunnerActor):
     """The Agent's process."""
 
-    def work(self) -> None:
+    def run_main_loop(self) -> None:
         set_process_hello(self.spec.build_hello())
-        asyncio.run(self._run_shell())
+        asyncio.run(self._run_agent_tasks())
         # All is done, so the tree is to end. Otherwise the Supervisor would start another Agent.
         os.kill(os.getppid(), signal.SIGTERM)
 
-    async def _run_shell(self) -> None:
+    async def _run_agent_tasks(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             await AgentShell(self.plan, self.spec, tasks).run(self.signals)
 
@@ -80,9 +80,9 @@ class AgentShell:
 
     async def run(self, signals: int) -> None:
         """Run until the machine has nothing more to do."""
-        LaneListener(self._loop, socket_path(self._plan.run_dir, AGENT), _answer_pings)
+        LaneListener(self._loop, socket_path(self._plan.run_dir, AGENT), _install_ping_handler)
         self._machine = machine = await self._adopt_running_keepers()
-        self._status = machine.status()
+        self._status = machine.build_status()
         self._loop.add_reader(signals, self._on_signal, signals)
         for work in (
             self._handle_supervisor_events(),
@@ -187,9 +187,9 @@ class AgentShell:
                 os.mkfifo(self._plan.progress_pipe_path(number), 0o600)
             # Opened for writing too: otherwise the pipe would be readable for ever after each writer's end.
             pipe = os.open(self._plan.progress_pipe_path(number), os.O_RDWR | os.O_NONBLOCK)
-            self._loop.add_reader(pipe, self._on_progress, number, pipe)
+            self._loop.add_reader(pipe, self._on_progress_pipe_readable, number, pipe)
 
-    def _on_progress(self, number: int, pipe: int) -> None:
+    def _on_progress_pipe_readable(self, number: int, pipe: int) -> None:
         with contextlib.suppress(BlockingIOError):
             self._machine.on_progress_data(number, os.read(pipe, 65_536), self._loop.time())
 
@@ -198,7 +198,7 @@ class AgentShell:
             await asyncio.sleep(MEMORY_S)
             for number, keeper in list(self._keepers.items()):
                 self._machine.on_memory_measured(
-                    number, host.memory_used_bytes(host.descendants(host.children(keeper), of_threads=True))
+                    number, host.memory_used_bytes(host.pids_with_descendants(host.child_pids(keeper), of_threads=True))
                 )
 
     async def _clean_up_dead_instance(self, effect: Clear) -> None:
@@ -207,7 +207,7 @@ class AgentShell:
         dead: list[remains.DeadMember] = []
         done = await asyncio.gather(
             self._try_cluster_call("abort transactions", self._remains.abort_transactions(instance_id)),
-            self._try_cluster_call("find members", self._remains.find_members(instance_id, named, dead)),
+            self._try_cluster_call("find members", self._remains.collect_instance_members(instance_id, named, dead)),
         )
         reached = all(done) or await self._is_cluster_reachable()
         if not effect.returns:
@@ -228,7 +228,7 @@ class AgentShell:
 
     async def _remove_dead_members(self, dead: list[remains.DeadMember]) -> None:
         await asyncio.gather(
-            *(self._try_cluster_call("remove a member", self._remains.remove_member(member)) for member in dead)
+            *(self._try_cluster_call("remove a member", self._remains.remove_group_member(member)) for member in dead)
         )
 
     # The program's topics
@@ -236,10 +236,10 @@ class AgentShell:
     async def _poll_orders_forever(self) -> None:
         async def fetch_and_apply_orders() -> None:
             try:
-                self._machine.on_orders(await self._topics.fetch_latest_orders(self._plan.host))
+                self._machine.on_operator_commands(await self._topics.fetch_latest_orders(self._plan.host))
             except LogeionError as error:
                 if not retry_advice(error).retry:
-                    self._machine.on_orders(None)
+                    self._machine.on_operator_commands(None)
                 raise
 
         while True:
@@ -256,7 +256,7 @@ class AgentShell:
             ):
                 self._machine.on_instance_launched(number, pid, self._loop.time())
                 log.info("instance %d has started pid=%d", number, pid)
-        status = replace(self._machine.status(), problem=self._problems.get("read commands", ""))
+        status = replace(self._machine.build_status(), problem=self._problems.get("read commands", ""))
         if status != self._status:
             self._status = status
             try_write_json(self._plan.status_file, status)
@@ -298,7 +298,7 @@ def _instance_number(actor: str) -> int:
     return int(actor.partition("/")[2])
 
 
-def _answer_pings(lane: Lane) -> None:
+def _install_ping_handler(lane: Lane) -> None:
     """The command asks for signs of life."""
 
     def reply_with_pong(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:

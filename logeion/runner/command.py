@@ -50,11 +50,11 @@ class Runner:
     def run(self) -> None:
         """Return after a signal, or when all instances have finished. Raises ``StartError`` for any other end."""
         plan = Plan.current = self._plan
-        stdio.install_outlets()
+        stdio.install_nonblocking_stdio()
         Plan.output = os.dup(1)
         held = lock_data_directory(plan.folder, fresh=False)
         for descriptor in (held.tree, plan.output):
-            thespian_traps.keep_open(descriptor)
+            thespian_traps.keep_open_in_children(descriptor)
         log_format.set_up_logging(LogSection(), f"{plan.name}/command")
         logging.getLogger("Thespian").setLevel(logging.WARNING)
         host.become_tree_root()
@@ -71,7 +71,7 @@ class Runner:
                 cause = self._start_supervisor() or self._wait_for_tree_exit()
             finally:
                 self._root.kill_tree()
-            if self._stop_signals or self._is_done():
+            if self._stop_signals or self._all_instances_finished():
                 return
             if (pause := trees.on_actor_exit(time.monotonic())) is None:
                 raise StartError(
@@ -106,11 +106,11 @@ class Runner:
                 with contextlib.suppress(BlockingIOError):
                     os.read(self._wake, 4096)
                 reap_children()
-                if cause := root.exit_reason() or hangs.check_processes(readable, time.monotonic()):
+                if cause := root.exit_reason() or hangs.check_for_hung_processes(readable, time.monotonic()):
                     return cause
         return ""
 
-    def _is_done(self) -> bool:
+    def _all_instances_finished(self) -> bool:
         """Whether all instances have finished. Raises ``StartError`` if the others have failed."""
         status = try_read_json(self._plan.status_file, RunnerStatus)
         if status is None or (status.run, status.state) != (self._plan.run, "stopped"):

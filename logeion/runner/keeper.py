@@ -32,10 +32,10 @@ LOOK_S = 0.05
 class Keeper(RunnerActor):
     """SIGTERM is passed on to the instance. SIGHUP says that the Supervisor has ended, and kills the instance."""
 
-    def prepare(self) -> None:
+    def set_up_in_main_thread(self) -> None:
         plan = self.plan
         self._number = number = int(self.spec.actor.partition("/")[2])
-        host.end_with_parent(signal.SIGHUP)
+        host.signal_on_parent_exit(signal.SIGHUP)
         host.become_tree_root()
         self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
         own = {
@@ -56,7 +56,7 @@ class Keeper(RunnerActor):
             raise
         try_write_json(plan.keeper_note_path(number), Note(self.spec.incarnation, self._program.pid))
 
-    def work(self) -> None:
+    def run_main_loop(self) -> None:
         status, stopping, group_asked = None, False, False
         # A wrapper script ends at once by SIGTERM. The processes that it has started get their time all the same.
         while status is None or (stopping and self._group_has_processes()):
@@ -92,7 +92,7 @@ class Keeper(RunnerActor):
 
     def _group_has_processes(self) -> bool:
         """Whether the instance's process group has more than the guard."""
-        for pid in set(host.descendants(host.children(os.getpid()))) - {self._guard.pid}:
+        for pid in set(host.pids_with_descendants(host.child_pids(os.getpid()))) - {self._guard.pid}:
             with contextlib.suppress(ProcessLookupError):
                 if os.getpgid(pid) == self._guard.pid:
                     return True

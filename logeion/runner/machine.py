@@ -160,7 +160,7 @@ class RunnerMachine:
 
     # What happens
 
-    def on_orders(self, orders: Iterable[Order] | None) -> None:
+    def on_operator_commands(self, orders: Iterable[Order] | None) -> None:
         """These are the newest orders of each kind. None: the runner may not read them, and goes on as it is."""
         self._informed = True
         if orders is None:
@@ -238,7 +238,7 @@ class RunnerMachine:
     def on_memory_measured(self, number: int, memory: int) -> None:
         """An instance's processes hold ``memory`` bytes."""
         if 0 < self._limits.memory < memory:
-            self._kill(self.instances[number], f"took {memory // 10**6} MB, more than --max-memory")
+            self._kill_instance(self.instances[number], f"took {memory // 10**6} MB, more than --max-memory")
 
     def stop(self) -> None:
         """End all instances, for good."""
@@ -273,11 +273,11 @@ class RunnerMachine:
         silent = not instance.pid or (instance.spoke_before and not instance.watch.spoke)
         if instance.state == "stopping":
             if age >= self._limits.stop_s:
-                self._kill(instance, f"has not ended within {self._limits.stop_s:g} s")
+                self._kill_instance(instance, f"has not ended within {self._limits.stop_s:g} s")
         elif not self._should_run(instance):
             self._request_stop(instance, now)
         elif hung := instance.watch.hang_reason(now):
-            self._kill(instance, hung)
+            self._kill_instance(instance, hung)
         elif age >= (SILENT_SETTLE_S if silent else SETTLE_S):
             instance.state = "running"
 
@@ -304,7 +304,7 @@ class RunnerMachine:
             instance.state, instance.since = "stopping", now
             self._effects.append(Stop(instance.number, instance.incarnation))
 
-    def _kill(self, instance: Instance, cause: str) -> None:
+    def _kill_instance(self, instance: Instance, cause: str) -> None:
         if instance.incarnation and not instance.killed:
             instance.killed = cause
             self._effects.append(Say(f"instance {instance.number} {cause}, and is killed", True))
@@ -339,7 +339,7 @@ class RunnerMachine:
             bool(instances) and all(instance.state in ("failed", "finished") for instance in instances)
         )
 
-    def status(self) -> RunnerStatus:
+    def build_status(self) -> RunnerStatus:
         """The runner's report. That of a stopped runner has only the instances that have finished or failed."""
         over = self.is_finished
         return msgspec.structs.replace(

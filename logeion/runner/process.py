@@ -23,7 +23,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 
 class RunnerActor(Actor, abc.ABC):
-    """The process ends when ``work`` does. Each signal is a byte with its number, to be read from ``signals``."""
+    """The process ends when ``run_main_loop`` does. Each signal is a byte with its number, to be read from ``signals``."""
 
     @staticmethod
     def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:
@@ -42,7 +42,7 @@ class RunnerActor(Actor, abc.ABC):
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
             signal.signal(number, lambda *_: None)
         try:
-            self.prepare()
+            self.set_up_in_main_thread()
         except OSError as error:
             log.error("cannot start actor=%s error=%s", self.spec.actor, error)
             os._exit(EXIT_CRASH)
@@ -51,16 +51,16 @@ class RunnerActor(Actor, abc.ABC):
     def receiveMessage(self, message: Any, sender: Any) -> None:
         """Thespian's own messages need no answer."""
 
-    def prepare(self) -> None:
+    def set_up_in_main_thread(self) -> None:
         """What must be done in the main thread. Raises ``OSError``."""
 
     @abc.abstractmethod
-    def work(self) -> None:
+    def run_main_loop(self) -> None:
         """The actor's life."""
 
     def _work_then_exit(self) -> None:
         try:
-            self.work()
+            self.run_main_loop()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self.spec.actor, error, exc_info=error)
             os._exit(EXIT_CRASH)

@@ -13,7 +13,7 @@ import re
 import msgspec
 from msgspec.structs import replace
 
-from logeion.console.jobs import Figures, sum_figures
+from logeion.console.jobs import Figures, sum_process_metrics
 
 DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
@@ -38,14 +38,14 @@ class Meter:
         for found in filter(None, map(_FIGURES.fullmatch, lines)):
             with contextlib.suppress(msgspec.DecodeError, UnicodeError):
                 told = msgspec.json.decode(found[2], type=Figures)
-                self._counts = sum_figures([self._counts, Figures(failed=told.failed, late=told.late)])
+                self._counts = sum_process_metrics([self._counts, Figures(failed=told.failed, late=told.late)])
                 if found[1] in self._processes or len(self._processes) < PROCESSES_MAX:
                     self._processes[found[1]] = now, replace(told, failed=0, late=0)
 
     def refresh_totals(self, now: float) -> None:
         """Bring ``shown`` up to date."""
         self._processes = {pid: last for pid, last in self._processes.items() if now - last[0] < SILENT_S}
-        self.shown = sum_figures([self._counts, *(figures for _, figures in self._processes.values())])
+        self.shown = sum_process_metrics([self._counts, *(figures for _, figures in self._processes.values())])
 
     def on_instance_exited(self) -> None:
         """The instance has no process now."""

@@ -62,7 +62,7 @@ class Remains:
         ids = [entry.transactional_id for entry in listed if is_id_of_instance(entry.transactional_id, instance_id)]
         await asyncio.gather(*map(self._admin.abort_transaction, ids))
 
-    async def find_members(self, instance_id: str, named: dict[str, bool], found: list[DeadMember]) -> None:
+    async def collect_instance_members(self, instance_id: str, named: dict[str, bool], found: list[DeadMember]) -> None:
         """Add the instance's members to ``found``: of the ``named`` groups, or else of all that the user may see."""
 
         async def collect_group_members(group: str) -> None:
@@ -90,7 +90,7 @@ class Remains:
         with contextlib.suppress(*_GONE):
             await Coordinator(self._cluster, GROUP, group).send_request(CONSUMER_GROUP_HEARTBEAT, request)
 
-    async def remove_member(self, dead: DeadMember) -> None:
+    async def remove_group_member(self, dead: DeadMember) -> None:
         """Have the group go on without this member. The member's id is named too, so a successor is never hit."""
         identity = apis.MemberIdentity(
             member_id=dead.member.member_id, group_instance_id=dead.member.instance_id, reason="its process has ended"

@@ -43,8 +43,8 @@ class RunnerSupervisor(Supervisor):
         """A Keeper that was killed leaves its instance to this process. That must end before the next one starts."""
         deadline = time.monotonic() + END_S
         ours = {known.pid for known in self._children.values()}
-        while (orphans := set(host.children(os.getpid())) - ours) and time.monotonic() < deadline:
-            signals.send_signal(host.descendants(orphans), signal.SIGKILL)
+        while (orphans := set(host.child_pids(os.getpid())) - ours) and time.monotonic() < deadline:
+            signals.send_signal(host.pids_with_descendants(orphans), signal.SIGKILL)
             time.sleep(0.002)
             for pid in orphans:
                 with contextlib.suppress(ChildProcessError):

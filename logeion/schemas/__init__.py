@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from .compatibility import LEVELS, find_incompatibilities, versions_to_compare
 from .errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, SchemaLimitError
-from .formats import FORMATS, parse
+from .formats import FORMATS, parse_schema
 from .schema import Incompatibility, Schema
 
 __all__ = [
@@ -27,6 +27,6 @@ __all__ = [
     "SchemaError",
     "SchemaLimitError",
     "find_incompatibilities",
-    "parse",
+    "parse_schema",
     "versions_to_compare",
 ]

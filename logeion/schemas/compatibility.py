@@ -40,20 +40,20 @@ def find_incompatibilities(
             direction = f"The new schema cannot read the data of version {version}: "
             found += [
                 replace(reason, direction=direction)
-                for reason in _read_incompatibilities(new, old, Roles(True), lenient)
+                for reason in _reader_incompatibilities(new, old, Roles(True), lenient)
             ]
         if not level.startswith("BACKWARD"):
             direction = f"Version {version} cannot read the data of the new schema: "
             found += [
                 replace(reason, direction=direction)
-                for reason in _read_incompatibilities(old, new, Roles(False), lenient)
+                for reason in _reader_incompatibilities(old, new, Roles(False), lenient)
             ]
         if found:
             return found
     return []
 
 
-def _read_incompatibilities(reader: Schema, writer: Schema, roles: Roles, lenient: bool) -> list[Incompatibility]:
+def _reader_incompatibilities(reader: Schema, writer: Schema, roles: Roles, lenient: bool) -> list[Incompatibility]:
     try:
         return list(dict.fromkeys(reader.incompatibilities_with(writer, roles, lenient)))[:REASONS_MAX]
     except RecursionError:

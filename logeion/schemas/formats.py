@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from importlib import import_module
 
 from .errors import InvalidSchemaError, MissingExtraError, SchemaLimitError, shorten_text
-from .limits import REFERENCES_MAX, check_size
+from .limits import REFERENCES_MAX, check_schema_size
 from .schema import Schema, transitive_references
 
 # The format's name in the REST API: its module, its class, its name for people and its extra.
@@ -18,7 +18,9 @@ _FORMATS = {
 FORMATS = tuple(_FORMATS)
 
 
-def parse(format: str, text: str, references: Mapping[str, Schema] | None = None, *, stored: bool = False) -> Schema:
+def parse_schema(
+    format: str, text: str, references: Mapping[str, Schema] | None = None, *, stored: bool = False
+) -> Schema:
     """The schema in ``text``. It can refer only to ``references``, by their names: never to a file or an address.
 
     ``stored`` says that a registry has accepted the text before. Older registries let more pass.
@@ -26,7 +28,7 @@ def parse(format: str, text: str, references: Mapping[str, Schema] | None = None
     """
     if format not in _FORMATS:
         raise InvalidSchemaError(f"unknown schema type '{shorten_text(format)}'; use one of {', '.join(FORMATS)}")
-    check_size(text)
+    check_schema_size(text)
     references = references or {}
     if len(transitive_references(references)) > REFERENCES_MAX:
         raise SchemaLimitError(f"the schema needs more than {REFERENCES_MAX} other schemas; join some of them")

@@ -32,7 +32,7 @@ class Framed(NamedTuple):
     def payload_and_indexes(
         self, format: str, paths: Collection[tuple[int, ...]] = ()
     ) -> tuple[bytes, tuple[int, ...]]:
-        """The payload and the index path, as ``Schema.decode`` and ``Schema.check`` take them.
+        """The payload and the index path, as ``Schema.decode`` and ``Schema.validate_payload`` take them.
 
         With ``paths``, those of all messages of the schema, a record without a path holds the file's first message.
         kafkajs's registry client writes such records. Readers give ``paths``; validation does not.
@@ -46,12 +46,12 @@ class Framed(NamedTuple):
                 if path in paths:
                     return payload, path
             return self.rest, (0,)
-        count, at = _read_index(self.rest, 0)
+        count, at = _read_message_index(self.rest, 0)
         if count > SCHEMA_DEPTH_MAX:
             raise PayloadError(f"the path to the Protobuf message has {count} steps; {SCHEMA_DEPTH_MAX} are allowed")
         indexes = []
         for _ in range(count):
-            index, at = _read_index(self.rest, at)
+            index, at = _read_message_index(self.rest, at)
             indexes.append(index)
         return self.rest[at:], tuple(indexes) or (0,)
 
@@ -78,7 +78,7 @@ def encode_schema_prefix(schema_id: int | str, indexes: Sequence[int] | None = N
     return start + b"".join(encode_uvarint(number << 1) for number in (len(indexes), *indexes))
 
 
-def _read_index(data: bytes, at: int) -> tuple[int, int]:
+def _read_message_index(data: bytes, at: int) -> tuple[int, int]:
     number = 0
     for position, byte in enumerate(data[at : at + 5]):
         number |= (byte & 127) << 7 * position

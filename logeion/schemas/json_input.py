@@ -41,7 +41,9 @@ def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return found
 
 
-def json_encoder(schema: Schema, schema_id: int, indexes: Sequence[int]) -> Callable[[bytes], bytes | None]:
+def make_json_to_wire_encoder(
+    schema: Schema, schema_id: int, indexes: Sequence[int]
+) -> Callable[[bytes], bytes | None]:
     """A function from JSON to a key or value in Confluent's wire format. It raises ValueError; null gives None."""
     number = partial(_parse_finite_number, _Written if schema.format == "AVRO" else float)
     load = json.JSONDecoder(
@@ -49,7 +51,7 @@ def json_encoder(schema: Schema, schema_id: int, indexes: Sequence[int]) -> Call
     ).decode
     start = encode_schema_prefix(schema_id, indexes if schema.format == "PROTOBUF" else None)
 
-    def encode(text: bytes) -> bytes | None:
+    def encode_json_text(text: bytes) -> bytes | None:
         try:
             value = load(text.decode())
         except UnicodeDecodeError:
@@ -60,4 +62,4 @@ def json_encoder(schema: Schema, schema_id: int, indexes: Sequence[int]) -> Call
             raise ValueError("the JSON is nested too deeply") from None
         return None if value is None else start + bytes(schema.encode(value, indexes))
 
-    return encode
+    return encode_json_text

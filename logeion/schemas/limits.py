@@ -34,7 +34,7 @@ class Budget:
             raise SchemaLimitError(self._refusal)
 
 
-def check_size(text: str) -> None:
+def check_schema_size(text: str) -> None:
     try:
         size = len(text) if len(text) > SCHEMA_BYTES_MAX else len(text.encode())
     except UnicodeEncodeError as error:

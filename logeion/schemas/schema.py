@@ -106,7 +106,7 @@ class Schema(ABC):
         return [(0,)]
 
     @cached_property
-    def index_paths(self) -> frozenset[tuple[int, ...]]:
+    def message_index_paths(self) -> frozenset[tuple[int, ...]]:
         """``record_index_paths``, kept for readers: ``Framed.payload_and_indexes`` takes them with each record."""
         return frozenset(self.record_index_paths())
 
@@ -122,7 +122,7 @@ class Schema(ABC):
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         """The payload for a value from JSON. Raises PayloadError."""
 
-    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+    def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
         """Raises PayloadError unless the payload fits."""
         self.decode(payload, indexes)
 

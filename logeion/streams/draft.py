@@ -59,7 +59,7 @@ class Output(msgspec.Struct, gc=False):
 
 
 class Draft:
-    """The uncommitted rows and outputs of one task. What follows a ``begin_call`` can be taken back."""
+    """The uncommitted rows and outputs of one task. What follows a ``begin_handler_call`` can be taken back."""
 
     def __init__(self, rows: dict[object, Rows], schemas: Schemas, everywhere: Schemas, time: StreamTime) -> None:
         self.rows: dict[object, Rows] = rows  # by table, timer or window
@@ -78,14 +78,14 @@ class Draft:
         self._begun = (0, 0)
         self._spans: list[tuple[int, telemetry.Span]] = []  # each with the index of its output
 
-    def begin_call(self, time_ms: int) -> None:
+    def begin_handler_call(self, time_ms: int) -> None:
         """Begins a call with this event time."""
         self.time_ms = time_ms
         self._undo.clear()
         self._begun = len(self.outputs), self.late
 
     def roll_back_call(self) -> None:
-        """Drops all that was done since ``begin_call``."""
+        """Drops all that was done since ``begin_handler_call``."""
         while self._undo:
             rows, key, before = self._undo.pop()
             if before is None:
@@ -94,7 +94,7 @@ class Draft:
                 rows.changed[key] = before
         outputs, self.late = self._begun
         del self.outputs[outputs:]
-        self.end_spans(UNCOMMITTED, outputs)
+        self.end_output_trace_spans(UNCOMMITTED, outputs)
 
     def put_row(self, rows: Rows, key: bytes, value: bytes | None, due_ms: int | None = None) -> None:
         """Writes a row; without a value it is deleted."""
@@ -136,7 +136,7 @@ class Draft:
             self.size += size - record_size_upper_bound(output.key, output.value, output.headers)
             output.headers = headers
 
-    def end_spans(self, error: str | None = None, first: int = 0) -> None:
+    def end_output_trace_spans(self, error: str | None = None, first: int = 0) -> None:
         """Ends the spans of the outputs from this index on."""
         while self._spans and self._spans[-1][0] >= first:
             self._spans.pop()[1].end(error)
@@ -146,7 +146,7 @@ class Draft:
         for rows in self.rows.values():
             rows.on_committed()
         self.schemas.changed = {}
-        self.end_spans()
+        self.end_output_trace_spans()
         self.outputs, self.late, self.late_by_idle, self.size = [], 0, False, 0
 
 

@@ -67,10 +67,10 @@ class Driver:
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        self._close()
+        self._close_stores()
 
     def __del__(self) -> None:
-        self._close()
+        self._close_stores()
 
     def send(
         self,
@@ -111,7 +111,7 @@ class Driver:
 
     def crash(self) -> None:
         """Loses all but the topics, and starts again. Set ``processor`` before, to try a new version on old state."""
-        self._close()
+        self._close_stores()
         processor, tasks = self.processor, range(self._partitions)
         self._stores = [Store(":memory:", processor.changelogs) for _ in tasks]
         self._stores.append(Store(":memory:", [LOCAL, *(lookup.topic.name for lookup in processor.everywhere)]))
@@ -124,7 +124,7 @@ class Driver:
         for task in tasks:
             store = self._stores[task]
             logs = {topic: self._logs[TopicPartition(topic, task)] for topic in processor.changelogs}
-            store.write({topic: latest_rows_by_key(log) for topic, log in logs.items()}, {})
+            store.write_rows_and_offsets({topic: latest_rows_by_key(log) for topic, log in logs.items()}, {})
             self.counts.restored += sum(map(len, logs.values()))
             checkpoint = load_checkpoint(processor, store)
             check_state_at_once(processor.states, self._schemas[task])
@@ -146,19 +146,21 @@ class Driver:
                 for task in range(self._partitions):
                     where = TopicPartition(lookup.topic.name, task)
                     read = partial(self._decode_record, lookup.topic)
-                    rows = global_table_rows(lookup, self._schemas[-1], read, where, self._fetch(where).records)
-                    self._stores[-1].write({where.topic: rows}, {})
+                    rows = global_table_rows(
+                        lookup, self._schemas[-1], read, where, self._fetch_unread_records(where).records
+                    )
+                    self._stores[-1].write_rows_and_offsets({where.topic: rows}, {})
             for machine in self._machines:
                 if self.processor.routes:
                     machine.on_end_offsets({where: len(log) for where, log in self._logs.items()}, self.now_ms)
                 for topic in self.processor.sources:
-                    machine.on_fetched(topic, self._fetch(TopicPartition(topic, machine.partition)))
+                    machine.on_fetched(topic, self._fetch_unread_records(TopicPartition(topic, machine.partition)))
                 try:
                     machine.process_records_and_timers(self.now_ms, NEVER, lambda: False)
                 except ProcessingError:
-                    self._commit(machine)
+                    self._commit_task(machine)
                     raise
-                self._commit(machine)
+                self._commit_task(machine)
 
     def _decode_record(self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
         if topic.types[2] != "avro":
@@ -181,17 +183,17 @@ class Driver:
         writers = self._writers.get((record.topic, record.partition, record.offset), {})
         return raw.value or b"", writers.get("value", codec).source
 
-    def _fetch(self, where: TopicPartition) -> Fetched:
+    def _fetch_unread_records(self, where: TopicPartition) -> Fetched:
         log, offset = self._logs[where], self._read.get(where, 0)
         self._read[where] = len(log)
         return Fetched(log[offset:], len(log), 0, True)
 
-    def _commit(self, machine: Machine) -> None:
+    def _commit_task(self, machine: Machine) -> None:
         if machine.has_uncommitted_work:
-            for output in (*machine.outputs, *machine.build_changelog_records()):
+            for output in (*machine.uncommitted_outputs, *machine.build_changelog_records()):
                 if output.partition != EVERY_PARTITION:  # marks are for another processor
                     self._append_output(output)
-            self._stores[machine.partition].write(machine.changed_rows, {})
+            self._stores[machine.partition].write_rows_and_offsets(machine.changed_rows, {})
             self._notices.log_commit_warnings(self.processor, machine, self.counts, self.now_ms / 1000)
             machine.on_committed(self.counts)
             self.counts.commits += 1
@@ -210,6 +212,6 @@ class Driver:
             self._writers[*where, raw.offset] = topic.schemas
         self._outputs[where.topic].append((where, raw))
 
-    def _close(self) -> None:
+    def _close_stores(self) -> None:
         for store in getattr(self, "_stores", ()):
             store.close()

@@ -56,9 +56,9 @@ class VersionRows(Rows):
     def adjacent_version_key(self, row_key: bytes, *, later: bool) -> bytes | None:
         """The row of the same key's next version, or of its previous one."""
         end = row_key[:-8] + (b"\xff" if later else b"")
-        stored = self._store.next_key(self._topic, row_key, end)
+        stored = self._store.nearest_key_between(self._topic, row_key, end)
         while stored is not None and self.get(stored)[0] is None:
-            stored = self._store.next_key(self._topic, stored, end)
+            stored = self._store.nearest_key_between(self._topic, stored, end)
         changed = self._keys.irange(*sorted((row_key, stored or end)), inclusive=(False, False), reverse=not later)
         return next((key for key in changed if self.get(key)[0] is not None), stored)
 

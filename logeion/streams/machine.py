@@ -65,8 +65,8 @@ class Failure(NamedTuple):
 class Machine:
     """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
 
-    Pass fetched records to ``on_fetched``, then call ``process_records_and_timers``. To commit: send ``outputs``,
-    ``build_changelog_records`` and ``offsets`` in one transaction, write ``changed_rows`` to the store, and call
+    Pass fetched records to ``on_fetched``, then call ``process_records_and_timers``. To commit: send ``uncommitted_outputs``,
+    ``build_changelog_records`` and ``resume_offsets`` in one transaction, write ``changed_rows`` to the store, and call
     ``on_committed``. After an abort, make a new Machine.
     """
 
@@ -96,7 +96,7 @@ class Machine:
             if isinstance(state, Versions):
                 rows[state] = VersionRows(state.topic.name, schemas[0].store, checkpoint.horizons)
             elif isinstance(state, Windows):
-                self._time.add_window(state.name)
+                self._time.init_emitted_ranges(state.name)
         self._draft = Draft(rows, *schemas, self._time)
         self._task = Task(partition, self._draft)
         self._inputs = [
@@ -181,7 +181,7 @@ class Machine:
     def overdue_timers(self, wall_ms: int) -> list[State[Any, Any]]:
         """The timers that are due by the wall clock, but wait for stream time."""
         timers = (state for state in self._by_stream_time if isinstance(state, Timer))
-        return [timer for timer in timers if self._draft.rows[timer].next_due()[0] <= wall_ms]
+        return [timer for timer in timers if self._draft.rows[timer].next_due_time_and_key()[0] <= wall_ms]
 
     def process_records_and_timers(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
         """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.
@@ -196,12 +196,12 @@ class Machine:
         try:
             if self._mark is None or (self._mark.idle and self.buffered_record_count):
                 self._send_watermark(idle=False)  # before any output, so that the readers wait for this task
-            while self._step():
+            while self._process_next_record_or_timer():
                 if draft.size >= full or enough():
                     break
             else:
                 self._rested = True
-            self._send_watermark(idle=self._time.idle)
+            self._send_watermark(idle=self._time.is_idle)
         finally:
             CURRENT.reset(token)
             if self._exchange is not None:
@@ -211,7 +211,7 @@ class Machine:
                 self.keys.check_copartitioning()  # also after a failed call, whose cause may be a missed look-up
         return not self._rested
 
-    def _step(self) -> bool:
+    def _process_next_record_or_timer(self) -> bool:
         """Does the next thing, and returns whether there was one. The order does not depend on when commits fall."""
         draft, time = self._draft, self._time
         if draft.soonest_ms <= time.now_ms:
@@ -229,7 +229,7 @@ class Machine:
             return not self.doubts_clock and time.advance_while_idle(draft.wall_ms, confirmed=confirmed)
         if (kind := type(source.head)) is Arrival:
             assert isinstance(source, Receiver)
-            source.end_batch()
+            source.on_batch_processed()
         elif kind is Mark:
             time.on_upstream_watermark(source.where.topic, source.head, draft.wall_ms)
         elif source.source.is_table:
@@ -251,10 +251,10 @@ class Machine:
         """Sends one record to the task of its key, and returns whether there was one."""
         for sender in exchange.senders.values():
             origin = sender.origin
-            if origin.records and sender.bytes_ahead < AHEAD_BYTES:
-                self._draft.begin_call(-1)
+            if origin.records and sender.unprocessed_sent_bytes < AHEAD_BYTES:
+                self._draft.begin_handler_call(-1)
                 try:
-                    sender.send_next()
+                    sender.send_next_record()
                 except SchemaNeededError:
                     raise
                 except Exception as error:
@@ -267,7 +267,7 @@ class Machine:
 
     def _handle_next_record(self, source: Input) -> None:
         draft, record = self._draft, source.head
-        draft.begin_call(source.time_ms)
+        draft.begin_handler_call(source.time_ms)
         draft.raw = source.records[0]
         source.calls += 1
         if isinstance(record, Exception):
@@ -325,15 +325,15 @@ class Machine:
         """Expires the row that is due first and returns -1, or returns that row's time if it is later than now."""
         draft, first, due_ms, key = self._draft, None, NEVER, b""
         for state in states:
-            if (found := draft.rows[state].next_due())[0] < due_ms:
+            if (found := draft.rows[state].next_due_time_and_key())[0] < due_ms:
                 first, (due_ms, key) = state, found
         if first is None or due_ms > now_ms:
             return due_ms
-        draft.begin_call(due_ms)
+        draft.begin_handler_call(due_ms)
         due = first.expire(draft, draft.rows[first], key)
         if due is not None:
             if self._processor.policy != "stop":
-                draft.begin_call(due_ms)  # a failed call is not repeated, so its row stays removed
+                draft.begin_handler_call(due_ms)  # a failed call is not repeated, so its row stays removed
             if telemetry.tracer is None:
                 self._run_due_callback(first.topic.name, due, due_ms)
             else:
@@ -358,7 +358,7 @@ class Machine:
         self, where: TopicPartition, raw: RawRecord, error: Exception, policy: tuple[str, str] | None = None
     ) -> None:
         self._draft.roll_back_call()
-        self._error_type = telemetry.error_type(error)
+        self._error_type = telemetry.error_type_label(error)
         if isinstance(error, StreamsError | StoreError):
             raise error
         action, dead_letters = policy or (self._processor.policy, self._processor.dead_letters)
@@ -401,10 +401,12 @@ class Machine:
     def _watermark_ms(self) -> int:
         """The time for a mark: rows that are due and not fired yet hold it back."""
         now_ms = self._time.time_for_downstream(self._draft.wall_ms)
-        if self._exchange is not None and self._time.checkpoint_times.highest_ms < 0:
+        if self._exchange is not None and self._time.times_for_checkpoint.highest_ms < 0:
             now_ms = self._exchange.reached_event_time_ms  # no key has come to this task
         if self._draft.soonest_ms <= now_ms:
-            now_ms = min([now_ms, *(self._draft.rows[state].next_due()[0] - 1 for state in self._by_stream_time)])
+            now_ms = min(
+                [now_ms, *(self._draft.rows[state].next_due_time_and_key()[0] - 1 for state in self._by_stream_time)]
+            )
         return max(now_ms - self._delay_ms, -1)
 
     # A commit
@@ -422,11 +424,11 @@ class Machine:
         return (
             bool(draft.size or draft.schemas.changed)
             or has_run_on
-            or not self.offsets.items() <= checkpoint.offsets.items()
+            or not self.resume_offsets.items() <= checkpoint.offsets.items()
         )
 
     @property
-    def processed_counts(self) -> dict[str, int]:
+    def uncommitted_record_counts(self) -> dict[str, int]:
         """By input, the number of uncommitted records."""
         return {topic: source.processed for topic, source in self._by_topic.items() if source is not self._exchange}
 
@@ -436,12 +438,12 @@ class Machine:
         return self._draft.late, self._draft.late_by_idle
 
     @property
-    def outputs(self) -> list[Output]:
+    def uncommitted_outputs(self) -> list[Output]:
         """The uncommitted outputs."""
         return self._draft.outputs
 
     @property
-    def offsets(self) -> dict[str, int]:
+    def resume_offsets(self) -> dict[str, int]:
         """By input, the offset behind the processed records."""
         return {topic: source.resume_offset for topic, source in self._by_topic.items()}
 
@@ -455,8 +457,8 @@ class Machine:
     def build_changelog_records(self) -> Iterator[Output]:
         """The records for the changelogs: each changed key once, and a checkpoint. Call it once for a commit."""
         checkpoint = self._checkpoint
-        checkpoint.offsets |= self.offsets  # another version of the processor may have more inputs
-        checkpoint.times = self._time.checkpoint_times
+        checkpoint.offsets |= self.resume_offsets  # another version of the processor may have more inputs
+        checkpoint.times = self._time.times_for_checkpoint
         if self._exchange is not None:
             self._exchange.update_checkpoint()
         for topic, rows in self.changed_rows.items():
@@ -468,7 +470,7 @@ class Machine:
 
     def on_committed(self, counts: Counts) -> None:
         """Notes that all is committed and in the store, and adds it to ``counts``."""
-        counts.records += sum(self.processed_counts.values())
+        counts.records += sum(self.uncommitted_record_counts.values())
         counts.late += self._draft.late
         counts.failed += len(self.failures)
         self.failures, self._checkpoint_rows = [], {}
@@ -477,9 +479,9 @@ class Machine:
         self._time.set_back_ms = 0
         self._draft.on_committed()
 
-    def on_dropped(self) -> None:
+    def on_task_dropped(self) -> None:
         """Notes that no commit will follow."""
-        self._draft.end_spans(UNCOMMITTED)
+        self._draft.end_output_trace_spans(UNCOMMITTED)
 
     @property
     def row_caches(self) -> list[Rows]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import msgspec
 
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
@@ -55,7 +55,7 @@ class ProcessorInput(msgspec.Struct):
     read_ahead: bool = False
 
     @property
-    def states(self) -> list[State[Any, Any]]:
+    def dependent_state_stores(self) -> list[State[Any, Any]]:
         """The windows, or the ``table_of``, that take its records."""
         return [state for handler in self.handlers if isinstance(state := getattr(handler, "__self__", None), State)]
 
@@ -97,7 +97,7 @@ class Processor:
     or a reset of its offsets, or if a release without this check has processed them.
     """
 
-    @checks_arguments
+    @with_argument_checks
     def __init__(
         self, name: str, *, on_error: str = "stop", idle: float | None = 10.0, check_keys: bool = True
     ) -> None:
@@ -156,7 +156,7 @@ class Processor:
         self.states.append(table)
         return table
 
-    @checks_arguments
+    @with_argument_checks
     def table_of(
         self,
         topic: Topic[K, V],

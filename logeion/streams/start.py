@@ -15,7 +15,7 @@ from typing import Any, Literal, Unpack
 
 from logeion.client import crashes, instance
 from logeion.client.aio.connecting import build_cluster
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.settings import ClientSettings
 from logeion.wire.errors import ConfigError
 
@@ -29,7 +29,7 @@ from .processor import Processor
 STATE_DIR = "logeion-state"
 
 
-@checks_arguments
+@with_argument_checks
 def run(
     processor: Processor,
     bootstrap: str | Sequence[str] | None = None,

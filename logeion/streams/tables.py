@@ -16,7 +16,7 @@ from logeion.wire.records import Record as RawRecord
 
 from .draft import Draft, Record, Task, current_draft_and_rows
 from .errors import StreamsError
-from .state.outlines import outline_of
+from .state.outlines import build_type_outline
 from .state.rows import Rows
 from .state.stored_schemas import Schema, Schemas
 
@@ -60,7 +60,7 @@ class State(Generic[K, V]):
         if self._schema is None:
             (key, value, codec), of_key = self.topic.types, self.topic.schemas.get("key")
             avro_key = of_key.source if of_key and codec == "avro" else None
-            self._schema = Schema(outline_of(key, codec), outline_of(value, codec), avro_key)
+            self._schema = Schema(build_type_outline(key, codec), build_type_outline(value, codec), avro_key)
         return self._schema
 
     def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:

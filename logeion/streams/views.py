@@ -15,7 +15,7 @@ from logeion.client.forks import used_after_fork_error
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError
 
-from .cluster.copies import log, wall_ms
+from .cluster.copies import log, wall_clock_ms
 from .cluster.layout import require_topic
 from .cluster.reader import Reader
 from .deploys.checks import Reading
@@ -58,14 +58,14 @@ class View(Lookup[K, V]):
         self._error: LogeionError | None = None
         self._reader = Reader(client.cluster)
         try:
-            info = self._background.run(require_topic(client.cluster, self.topic.name))
+            info = self._background.run_and_wait(require_topic(client.cluster, self.topic.name))
         except StreamsError as error:
             raise StreamsError(error.message, "start the table's processor, which creates it") from error
         self._partitions = [TopicPartition(info.name, partition.index) for partition in info.partitions]
-        spans = self._background.run(self._reader.fetch_offset_ranges(self._partitions))
+        spans = self._background.run_and_wait(self._reader.fetch_offset_ranges(self._partitions))
         self._offsets = {tp: span.start for tp, span in spans.items()}
-        self._retention = self._background.run(fetch_retention(client.cluster, info.name))
-        self._watches = {tp: TombstoneWatch(span.start, wall_ms()) for tp, span in spans.items()}
+        self._retention = self._background.run_and_wait(fetch_retention(client.cluster, info.name))
+        self._watches = {tp: TombstoneWatch(span.start, wall_clock_ms()) for tp, span in spans.items()}
         self._lag = sum(span.end - span.start for span in spans.values())
         self._tasks = [str(tp.partition) for tp in self._partitions]  # the store keeps their rows apart
         self._store = Store("", [*self._tasks, *(f"schemas {task}" for task in self._tasks)])
@@ -82,7 +82,7 @@ class View(Lookup[K, V]):
         try:
             self.catch_up()
             with self._lock_for_reading():
-                self._check_types()
+                self._check_stored_types()
         except BaseException:
             self.close()
             raise
@@ -103,7 +103,7 @@ class View(Lookup[K, V]):
         Raises DeadlineError after ``timeout_s`` without any progress.
         """
         self._check_usable()
-        spans = self._background.run(self._reader.fetch_offset_ranges(self._partitions))
+        spans = self._background.run_and_wait(self._reader.fetch_offset_ranges(self._partitions))
         with self._news:
             while behind := sum(max(span.end - self._offsets[tp], 0) for tp, span in spans.items()):
                 self._check_usable()
@@ -114,23 +114,23 @@ class View(Lookup[K, V]):
         """Stops following, and deletes the file. Does nothing in a forked child."""
         if self._background.is_in_forked_child:
             return
-        self._fail(ClosedError("the view was closed"))
+        self._record_error_and_notify(ClosedError("the view was closed"))
         self._thread.join()
-        self._background.run_close(self._reader.close())
-        self._background.run_close(self._schema_reader.close())
+        self._background.run_close_unless_forked(self._reader.close())
+        self._background.run_close_unless_forked(self._schema_reader.close())
         with self._news:
             self._store.close()
 
     def _get_stored_bytes(self, key: bytes) -> bytes | None:
         with self._lock_for_reading():
-            self._check_types()
+            self._check_stored_types()
             values = {int(task): self._store.get(task, key)[0] for task in self._tasks}
         found = [[(key, task.to_bytes(4) + value)] for task, value in values.items() if value is not None]
         return dict(merge_task_items(self, found)).get(key)
 
     def _read_page(self, task: str, first: bytes) -> list[tuple[bytes, bytes]]:
         with self._lock_for_reading():
-            self._check_types()
+            self._check_stored_types()
             return [(key, int(task).to_bytes(4) + value) for key, value in self._store.read_page(task, first)]
 
     def _stored_items(self) -> Iterator[tuple[bytes, bytes]]:
@@ -141,7 +141,7 @@ class View(Lookup[K, V]):
         with self._lock_for_reading():
             return self._row_decoder_for_task(int.from_bytes(stored[:4])).decode_and_check_value(stored[4:])
 
-    def _check_types(self) -> None:
+    def _check_stored_types(self) -> None:
         """Keys are checked before any look-up, because a changed key would only be missed."""
         for task in self._tasks:
             if int(task) not in self._readings and self._store.read_page(task, b""):
@@ -151,9 +151,9 @@ class View(Lookup[K, V]):
         if task not in self._readings:
             schemas = Schemas(self._store, f"schemas {task}")
             reading = Reading(self._table, schemas, "make the view with the types that the processor has now")
-            reading.check_types(self._store.read_page(str(task), b""))
+            reading.check_types_compatible(self._store.read_page(str(task), b""))
             for key, _ in self._store.items(str(task)) if reading.has_other_keys else ():
-                reading.check_key(key)
+                reading.check_key_compatible(key)
             self._readings[task] = reading
         return self._readings[task]
 
@@ -164,8 +164,8 @@ class View(Lookup[K, V]):
         reader = self._schema_reader
         try:
             if not self._placed:
-                self._background.run(require_topic(self._cluster, self._checkpoints))
-            spans = self._background.run(
+                self._background.run_and_wait(require_topic(self._cluster, self._checkpoints))
+            spans = self._background.run_and_wait(
                 reader.fetch_offset_ranges(TopicPartition(self._checkpoints, task) for task in tasks)
             )
             for tp in spans.keys() - self._placed:
@@ -173,20 +173,20 @@ class View(Lookup[K, V]):
                 self._placed.add(tp)
             behind, wait_s = list(spans), 0.0
             while behind and self._error is None:
-                news = self._background.run(reader.poll([[tp] for tp in behind], wait_s))
+                news = self._background.run_and_wait(reader.poll([[tp] for tp in behind], wait_s))
                 for tp in behind:
                     if rows := latest_rows_by_key(raw for raw in news[tp].records if raw.key != CHECKPOINT_KEY):
                         with self._news:
-                            self._store.write({f"schemas {tp.partition}": rows}, {})
+                            self._store.write_rows_and_offsets({f"schemas {tp.partition}": rows}, {})
                             self._readings.pop(tp.partition, None)
                 behind, wait_s = [tp for tp in behind if news[tp].offset < spans[tp].end], SCHEMAS_WAIT_S
         except (TopicAuthorizationFailedError, StreamsError):
             log.warning("%r cannot notice a changed class while it cannot read %s", self, self._checkpoints)
             self._checkpoints = None
 
-    def _check_tombstones(self, news: dict[TopicPartition, Fetched]) -> None:
+    def _check_missed_tombstones(self, news: dict[TopicPartition, Fetched]) -> None:
         for tp, fetched in news.items() if self._watches else ():
-            if self._watches[tp].detect_missed_tombstone(fetched, self._retention, wall_ms()):
+            if self._watches[tp].detect_missed_tombstone(fetched, self._retention, wall_clock_ms()):
                 log.warning(
                     "%r may keep deleted keys: it was behind for longer than the delete.retention.ms of %s, and "
                     "compaction may have dropped tombstones. Close it, and make a new view",
@@ -201,20 +201,22 @@ class View(Lookup[K, V]):
         try:
             while self._error is None:
                 wanted.append(wanted.pop(0))
-                news = self._background.run(self._reader.poll(wanted, WAIT_S))
-                self._check_tombstones(news)
+                news = self._background.run_and_wait(self._reader.poll(wanted, WAIT_S))
+                self._check_missed_tombstones(news)
                 self._catch_up_schemas([tp.partition for tp, fetched in news.items() if fetched.records])
                 with self._news:
                     self._lag = sum(fetched.lag for fetched in news.values())
                     for tp, fetched in news.items():
                         if fetched.offset > self._offsets[tp]:
-                            self._store.write({str(tp.partition): latest_rows_by_key(fetched.records)}, {})
+                            self._store.write_rows_and_offsets(
+                                {str(tp.partition): latest_rows_by_key(fetched.records)}, {}
+                            )
                             self._offsets[tp] = fetched.offset
                             self._news.notify_all()
         except LogeionError as error:
-            self._fail(error)
+            self._record_error_and_notify(error)
 
-    def _fail(self, error: LogeionError) -> None:
+    def _record_error_and_notify(self, error: LogeionError) -> None:
         with self._news:
             self._error = self._error or error
             self._news.notify_all()

@@ -31,7 +31,7 @@ def check_duration(name: str, span_ms: object, least_ms: int = 1) -> None:
         )
 
 
-def _check_zone(zone: str | None, *spans_ms: int) -> None:
+def _check_zone_and_whole_days(zone: str | None, *spans_ms: int) -> None:
     if zone is not None:
         Days(zone)
         if any(span_ms % DAY_MS for span_ms in spans_ms):
@@ -51,7 +51,7 @@ class Tumbling(msgspec.Struct, frozen=True):
     def __post_init__(self) -> None:
         check_duration("size", self.size)
         check_duration("grace", self.grace, 0)
-        _check_zone(self.zone, self.size)
+        _check_zone_and_whole_days(self.zone, self.size)
 
 
 class Hopping(msgspec.Struct, frozen=True):
@@ -70,7 +70,7 @@ class Hopping(msgspec.Struct, frozen=True):
         check_duration("every", self.every)
         check_duration("size", self.size, self.every)
         check_duration("grace", self.grace, 0)
-        _check_zone(self.zone, self.size, self.every)
+        _check_zone_and_whole_days(self.zone, self.size, self.every)
 
 
 class Session(msgspec.Struct, frozen=True):

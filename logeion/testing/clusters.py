@@ -17,15 +17,15 @@ from logeion.actors.runtime import signals
 from logeion.actors.settings.config import OF_EACH_NODE
 from logeion.client import clock
 from logeion.client.admin.admin import Configs
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.blocking.background import get_background_loop
 from logeion.client.errors import ClientError
 from logeion.client.net.addresses import parse_bootstrap
 from logeion.client.net.connection import Connection
 from logeion.client.net.metadata import Metadata, PartitionInfo
-from logeion.client.topics import TopicName, name_of
+from logeion.client.topics import TopicName, topic_name_of
 from logeion.console.steering import LASTING, HostVerb, NetworkVerb, Order
-from logeion.host import descendants, running_pids
+from logeion.host import pids_with_descendants, running_pids
 from logeion.testing.inject import SHARED, How, inject_actor_fault, send_chaos_command
 from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
@@ -80,7 +80,7 @@ class Cluster(Running):
     def start(self) -> None:
         """Starts the cluster. Returns when every node serves clients. Raises BrokerError."""
         try:
-            self._launch("-n", str(self.count), "--no-restart", *self._port_flags(self.count))
+            self._launch_server_process("-n", str(self.count), "--no-restart", *self._port_flags(self.count))
             self._await_ready()
         except BaseException:
             self.stop()
@@ -89,7 +89,7 @@ class Cluster(Running):
 
     def stop(self) -> None:
         """Shuts the cluster down; kills it if that takes 5 s. Returns when all its processes have ended."""
-        self._resume_paused(None)
+        self._resume_paused_processes(None)
         super().stop()
 
     # Nodes, actors and leaders
@@ -145,13 +145,13 @@ class Cluster(Running):
             find_actor, timeout_s, lambda: f"an actor {name!r}{where}; there are: {self._format_actor_ids()}"
         )
 
-    @checks_arguments
+    @with_argument_checks
     def leader(self, topic: TopicName, partition: int = 0, *, timeout_s: float = WITHIN_S) -> int:
         """The node that leads the partition.
 
         Waits for a leader that was neither killed nor paused; raises AssertionError after ``timeout_s``.
         """
-        topic = name_of(topic)
+        topic = topic_name_of(topic)
 
         def running_leader() -> int | None:
             found = self._newest_partition_info(topic, partition)
@@ -163,10 +163,10 @@ class Cluster(Running):
             lambda: f"a leader of {topic}[{partition}]; {self._newest_partition_info(topic, partition)}",
         )
 
-    @checks_arguments
+    @with_argument_checks
     def isr(self, topic: TopicName, partition: int = 0) -> set[int]:
         """The nodes in the partition's ISR now; empty if no node answers or knows the partition."""
-        found = self._newest_partition_info(name_of(topic), partition)
+        found = self._newest_partition_info(topic_name_of(topic), partition)
         return set() if found is None else set(found.in_sync)
 
     # Faults
@@ -184,7 +184,7 @@ class Cluster(Running):
             _poll_until(lambda: not running_pids([target.pid]), WITHIN_S, lambda: f"the end of {target}")
             return
         command = int(self._node_details(target)["pid"])
-        tree = descendants([command])
+        tree = pids_with_descendants([command])
         for pid in tree:
             self._paused.pop(pid, None)
         signals.send_signal(tree, signal.SIGKILL)
@@ -252,7 +252,7 @@ class Cluster(Running):
 
     def resume(self, target: int | Actor | None = None) -> None:
         """Continues a paused node or actor; without ``target``, all of them."""
-        self._resume_paused(target)
+        self._resume_paused_processes(target)
 
     def restart(self, node: int, *more: int, timeout_s: float = HEALTHY_S) -> None:
         """Starts a node that was killed. A running node is first shut down. Returns when the node serves clients.
@@ -263,7 +263,7 @@ class Cluster(Running):
         self._touched = True
         before = {number: int(self._node_details(number)["pid"]) for number in (node, *more)}
         for number, pid in before.items():
-            self._resume_paused(number)
+            self._resume_paused_processes(number)
             # A single node gets its signal from ``_restart_single_node``. A second one would kill it.
             if number not in self._killed and self.count > 1:
                 os.kill(pid, signal.SIGTERM)
@@ -294,7 +294,7 @@ class Cluster(Running):
         """Restarts a cluster of one node, which is the ``logeion up`` process itself, on the same ports."""
         ports = [str(self._node_details(1)[kind][0]).rpartition(":")[2] for kind in ("listeners", "admin")]
         self._stop_broker_process()
-        self._launch("--port", ports[0], "--admin-port", ports[1])
+        self._launch_server_process("--port", ports[0], "--admin-port", ports[1])
         try:
             self._await_ready(timeout_s)
         except BrokerError as error:
@@ -319,7 +319,7 @@ class Cluster(Running):
         """
         if not self._touched:
             return
-        self._resume_paused(None)
+        self._resume_paused_processes(None)
         if self._faults_last and self._running_nodes():
             self._send_chaos_command(Order(verb="heal"))
         if self._killed:
@@ -327,7 +327,7 @@ class Cluster(Running):
         self.wait_healthy()
         self._touched = False
 
-    @checks_arguments
+    @with_argument_checks
     def topic(
         self,
         partitions: int = 1,
@@ -389,7 +389,7 @@ class Cluster(Running):
         data = self.folder / "data"
         return data / f"node-{node}" if self.count > 1 else data
 
-    def _resume_paused(self, target: int | Actor | None) -> None:
+    def _resume_paused_processes(self, target: int | Actor | None) -> None:
         for actor in [hold for hold in self._held if target is None or target in (hold, hold.node)]:
             self._held.remove(actor)
             self._inject_actor_fault(actor, "resume")
@@ -405,7 +405,7 @@ class Cluster(Running):
         async def fetch_all_metadata() -> list[Metadata | None]:
             return await asyncio.gather(*(_fetch_metadata(self.address(node)) for node in nodes))
 
-        return dict(zip(nodes, get_background_loop().run(fetch_all_metadata(), 2 * ASK_S + 5.0), strict=True))
+        return dict(zip(nodes, get_background_loop().run_and_wait(fetch_all_metadata(), 2 * ASK_S + 5.0), strict=True))
 
     def _find_controller_node(self) -> int | None:
         """The node of the leading controller, according to most of the running nodes."""

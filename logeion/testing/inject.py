@@ -35,14 +35,14 @@ def send_chaos_command(data: Path, order: Order, timeout_s: float) -> str:
 def _send_node_request(data: Path, message: Message, timeout_s: float) -> str:
     deadline = clock.now() + timeout_s
 
-    def remaining_timeouts() -> Iterator[float]:
+    def iter_remaining_seconds() -> Iterator[float]:
         while (left := deadline - clock.now()) > 0:
             yield left
         raise TimeoutError("the node does not answer")
 
     try:
         with BlockingLane(data / "run" / "node.sock", "test") as lane:
-            answer = lane.request(message, remaining_timeouts())
+            answer = lane.request(message, iter_remaining_seconds())
     except (OSError, EOFError) as error:
         return f"the node does not answer: {error}"
     return answer.reason if isinstance(answer, Refused) else ""

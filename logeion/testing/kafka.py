@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 from logeion.client import clock
 from logeion.client.admin.admin import Admin, Configs
 from logeion.client.admin.groups import GroupInfo, Groups
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.blocking.background import get_background_loop
 from logeion.client.codecs.difference import find_difference
 from logeion.client.consumer.consumer import Consumer
@@ -23,7 +23,7 @@ from logeion.client.producer.producer import Producer, RecordMetadata
 from logeion.client.producer.record_bytes import validate_headers
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.client.security import PLAINTEXT
-from logeion.client.topics import Topic, TopicName, name_of
+from logeion.client.topics import Topic, TopicName, topic_name_of
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, UnknownTopicOrPartitionError
 
 # Faults do not apply to the requests of this client.
@@ -53,7 +53,7 @@ class Read(NamedTuple):
     """The record's timestamp, in milliseconds since 1970."""
 
 
-@checks_arguments
+@with_argument_checks
 class Kafka:
     """Simple calls to the Kafka at ``bootstrap``. Other clients can use it at the same time.
 
@@ -86,7 +86,7 @@ class Kafka:
         replication_factor: int = -1,
     ) -> str:
         """Creates a topic, ready to use, and returns its name: ``name``, or a unique one."""
-        name = name_of(name) or f"test-{uuid.uuid4().hex[:12]}"
+        name = topic_name_of(name) or f"test-{uuid.uuid4().hex[:12]}"
 
         async def create_new_topic(cluster: Cluster) -> str:
             await Admin(cluster).create_topic(
@@ -110,7 +110,7 @@ class Kafka:
         async def delete_wanted_topics(cluster: Cluster) -> None:
             await asyncio.gather(*(delete_if_exists(Admin(cluster), name) for name in wanted))
 
-        wanted = list(map(name_of, names))
+        wanted = list(map(topic_name_of, names))
         self._run_with_cluster(delete_wanted_topics)
         self._topics = [name for name in self._topics if name not in wanted]
 
@@ -241,14 +241,14 @@ class Kafka:
         """The group's committed offset, which is that of the next record to read. None if there is none."""
 
         async def fetch_committed_offset(cluster: Cluster) -> int | None:
-            return (await Groups(cluster).group_offsets(group)).get(TopicPartition(name_of(topic), partition))
+            return (await Groups(cluster).group_offsets(group)).get(TopicPartition(topic_name_of(topic), partition))
 
         return self._run_with_cluster(fetch_committed_offset)
 
     def close(self) -> None:
         """Closes the connections. The broker keeps running."""
         if self._cluster is not None:
-            get_background_loop().run(self._close(), 10.0)
+            get_background_loop().run_and_wait(self._close(), 10.0)
 
     # For the reports of failures
 
@@ -256,7 +256,7 @@ class Kafka:
         """The last records of the topics that ``topic`` created, or of the broker's topics if it created none."""
         lines = []
         try:
-            for name in (self._topics or self._run_with_cluster(topic_names, 5.0))[:10]:
+            for name in (self._topics or self._run_with_cluster(list_non_internal_topics, 5.0))[:10]:
                 lines.append(f"{name}:")
                 lines += [f"  {_format_record(record)}" for record in self.tail(name, count)] or ["  (no records)"]
         except (LogeionError, OSError, TimeoutError) as error:
@@ -269,7 +269,7 @@ class Kafka:
                 self._cluster = Cluster(self.bootstrap, client_id=CLIENT_ID, deadline_s=CALL_S, security=self._security)
             return await work(self._cluster)
 
-        return get_background_loop().run(connect_and_run(), timeout_s)
+        return get_background_loop().run_and_wait(connect_and_run(), timeout_s)
 
     async def _close(self) -> None:
         producer, self._producer = self._producer, None
@@ -283,7 +283,7 @@ class Kafka:
 async def _read_records(
     cluster: Cluster, topic: str | Topic[Any, Any], start: Start, isolation: str = "read_uncommitted"
 ) -> list[Read]:
-    topic = name_of(topic)
+    topic = topic_name_of(topic)
     await cluster.topic(topic, fresh=True)
     found = []
     async with Consumer(cluster, fetch_max_wait_ms=50, isolation_level=isolation) as consumer:
@@ -335,7 +335,7 @@ async def _record_matches(readers: Readers, topic: Topic[Any, Any], record: Read
     return True
 
 
-async def topic_names(cluster: Cluster) -> list[str]:
+async def list_non_internal_topics(cluster: Cluster) -> list[str]:
     return [info.name for info in await Admin(cluster).topics() if not info.name.startswith("__")]
 
 

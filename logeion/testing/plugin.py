@@ -172,7 +172,7 @@ def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
 
     So is the state of each stream processor that the test has started on them.
     """
-    from .processors import delete_state, list_processor_names
+    from .processors import delete_processor_state, list_processor_names
 
     kafka = _logeion_of_test
     made: list[str] = []
@@ -195,7 +195,7 @@ def logeion_topic(_logeion_of_test: Kafka) -> Iterator[TopicFactory]:
     if made:
         kafka.delete_topics(made)
         for name in list_processor_names(kafka) - earlier:
-            delete_state(kafka, name, made)
+            delete_processor_state(kafka, name, made)
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import msgspec
 from logeion.client.admin.groups import Groups
 from logeion.wire.errors import KafkaError
 
-from .kafka import Kafka, topic_names
+from .kafka import Kafka, list_non_internal_topics
 
 CHECKPOINTS = "-checkpoints"
 
@@ -18,11 +18,13 @@ CHECKPOINTS = "-checkpoints"
 def list_processor_names(kafka: Kafka) -> set[str]:
     """The names that have a topic of checkpoints."""
     return {
-        name.removesuffix(CHECKPOINTS) for name in kafka._run_with_cluster(topic_names) if name.endswith(CHECKPOINTS)
+        name.removesuffix(CHECKPOINTS)
+        for name in kafka._run_with_cluster(list_non_internal_topics)
+        if name.endswith(CHECKPOINTS)
     }
 
 
-def delete_state(kafka: Kafka, name: str, inputs: Collection[str]) -> None:
+def delete_processor_state(kafka: Kafka, name: str, inputs: Collection[str]) -> None:
     """Deletes a processor's own topics and its group, if a checkpoint shows that it has read one of these inputs."""
     from logeion.streams.task.checkpoint import CHECKPOINT_KEY, Checkpoint
 

@@ -19,7 +19,7 @@ from typing import Any
 from logeion.actors.settings.hints import ignored_variable_warnings
 from logeion.actors.settings.translation import translate_settings
 from logeion.console import http_client, tokens
-from logeion.launcher import Launcher, spawn, wait_or_kill
+from logeion.launcher import Launcher, spawn_logged_process, wait_or_kill
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
@@ -59,12 +59,12 @@ class Running(Kafka, abc.ABC):
         self.warnings: list[str] = []
         """A line for each given setting that has no effect. The lines are also logged."""
         for warning in (*warnings, *ignored_variable_warnings(os.environ)):
-            self._warn(warning)
+            self._record_and_log_warning(warning)
         self._ignore_setting("node.data_dir", f"the data is in {folder}")
         if self._settings.get("listeners.bind") != HOST:
             self._ignore_setting("listeners.bind", f"a test broker listens on {HOST}")
         if os.environ.get("LOGEION_STORAGE__FLUSH", "os") != "os" and "storage.flush" not in self._settings:
-            self._warn("LOGEION_STORAGE__FLUSH has no effect: give the setting storage.flush")
+            self._record_and_log_warning("LOGEION_STORAGE__FLUSH has no effect: give the setting storage.flush")
         self._owner = os.getpid()
         self._claims = contextlib.ExitStack()
         self._tie = -1
@@ -81,14 +81,14 @@ class Running(Kafka, abc.ABC):
         if self._owner == os.getpid():  # a forked child leaves the broker to its parent
             self._stop_broker_process()
 
-    def _warn(self, warning: str) -> None:
+    def _record_and_log_warning(self, warning: str) -> None:
         # Not Python's warnings, which many test suites turn into errors.
         self.warnings.append(warning)
         log.warning("logeion %s: %s", self.title, warning)
 
     def _ignore_setting(self, setting: str, reason: str) -> None:
         if self._settings.pop(setting, None) is not None:
-            self._warn(f"{setting} has no effect: {reason}")
+            self._record_and_log_warning(f"{setting} has no effect: {reason}")
 
     def _listen_on_configured_port(self, setting: str, nodes: int = 1) -> socket.socket | None:
         """A socket at the setting's port, if that is set and each node has a free port from there on.
@@ -105,7 +105,7 @@ class Running(Kafka, abc.ABC):
         except (ValueError, OverflowError) as error:
             raise BrokerError(f"{setting}={self._settings[setting]} is not a port (0 to 65535)") from error
         except OSError as error:
-            self._warn(f"{setting}={port} has no effect, and a free port is used: {error.strerror}")
+            self._record_and_log_warning(f"{setting}={port} has no effect, and a free port is used: {error.strerror}")
         return None
 
     def _choose_port(self, setting: str, nodes: int = 1) -> str:
@@ -158,12 +158,12 @@ class Running(Kafka, abc.ABC):
     def heal(self) -> None:
         """Repairs what a test did to the processes."""
 
-    def _launch(self, *arguments: str) -> None:
+    def _launch_server_process(self, *arguments: str) -> None:
         """Starts ``logeion up`` with these arguments and the common ones."""
         self._owner = os.getpid()
         tied, self._tie = os.pipe()
         try:
-            command = self._launcher.up_command("--bind", HOST, *arguments, "--tied-to-fd", str(tied))
+            command = self._launcher.build_up_command("--bind", HOST, *arguments, "--tied-to-fd", str(tied))
             self._launcher.launch(command, **self._popen_options(tied))
         finally:
             os.close(tied)
@@ -205,12 +205,12 @@ class Broker(Running):
         ours, theirs = socket.socketpair()
         self._control = Control(ours)
         try:
-            self._launch("--advertise", self.bootstrap, "--admin-port", self._choose_port("http.port"))
+            self._launch_server_process("--advertise", self.bootstrap, "--admin-port", self._choose_port("http.port"))
             inherited = listener.fileno(), theirs.fileno()
             proxy = [sys.executable, "-m", "logeion.testing.proxy", *map(str, inherited), CLIENT_ID]
-            self._proxy = spawn(proxy, self.log, **self._popen_options(*inherited))
+            self._proxy = spawn_logged_process(proxy, self.log, **self._popen_options(*inherited))
             self._await_ready()
-            host, _, port = self._launcher.listeners()[0].rpartition(":")
+            host, _, port = self._launcher.read_listener_addresses()[0].rpartition(":")
             self._control.send_command(do="target", host=host, port=int(port))
         except BaseException:
             self.stop()
@@ -251,7 +251,9 @@ class Registry(Broker):
 
 def fetch_actors(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:
     """The actors of the node whose admin HTTP API has this address. Raises OSError."""
-    answer = http_client.request(admin, "/api/actors", timeout_s, token=tokens.read_token_file(Path(token_file)))
+    answer = http_client.send_http_request(
+        admin, "/api/actors", timeout_s, token=tokens.read_token_file(Path(token_file))
+    )
     try:
         found = json.loads(answer.body)
     except ValueError as cause:

@@ -70,12 +70,12 @@ class SecuredBroker(Running):
     def start(self) -> None:
         """Starts the broker. Returns when clients can be served. Raises BrokerError."""
         try:
-            self._launch(*self._port_flags())
+            self._launch_server_process(*self._port_flags())
             self._await_ready()
         except BaseException:
             self.stop()
             raise
-        self.bootstrap: str = self._launcher.listeners()[0]
+        self.bootstrap: str = self._launcher.read_listener_addresses()[0]
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them. Raises OSError."""

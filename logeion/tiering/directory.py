@@ -61,14 +61,14 @@ class DirectoryStore(ThreadedStore):
 
     def _put(self, key: str, data: bytes) -> None:
         with self._write_temporary_file(data) as partial:
-            self._publish_file(partial, key, os.replace)
+            self._move_into_place_and_sync(partial, key, os.replace)
 
     def _put_if_version(self, key: str, data: bytes, version: str | None) -> str:
         path = self._root / key
         with self._write_temporary_file(data) as partial:
             if version is None:
                 try:
-                    self._publish_file(partial, key, os.link)
+                    self._move_into_place_and_sync(partial, key, os.link)
                 except FileExistsError:
                     raise ConflictError("the object exists") from None
             else:
@@ -131,7 +131,7 @@ class DirectoryStore(ThreadedStore):
                     if path.stat().st_mtime < time.time() - ABANDONED_S:
                         path.unlink()
 
-    def _publish_file(self, partial: Path, key: str, name: Callable[[Path, Path], None]) -> None:
+    def _move_into_place_and_sync(self, partial: Path, key: str, name: Callable[[Path, Path], None]) -> None:
         folders = [self._root / folder for folder in reversed(Path(key).parents)]
         for _ in self._retry_until_timeout("its directory cannot be created"):
             # A deletion may remove an empty directory at any moment.

@@ -46,9 +46,9 @@ class SetAside(msgspec.Struct, frozen=True):
     writer: tuple[int, int]
     ref: Ref
 
-    def may_contain(self, stem: names.Stem) -> bool:
+    def may_contain_objects_of(self, stem: names.Stem) -> bool:
         """Whether the objects of this stem may belong to it."""
-        inside = stem.writer_rank <= self.writer and self.start <= stem.start and stem.end <= self.end
+        inside = stem.generation_and_epoch <= self.writer and self.start <= stem.start and stem.end <= self.end
         return inside or stem == names.parse_stem(self.ref.name)
 
 
@@ -64,7 +64,7 @@ class TieredPartition(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, str] = {}
 
     @property
-    def prefix(self) -> str:
+    def key_prefix(self) -> str:
         return names.partition_prefix(self.cluster_id, self.topic, self.topic_id, self.tier_id, self.partition)
 
 
@@ -88,12 +88,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     removed: bool = False
 
     @property
-    def writer_rank(self) -> tuple[int, int]:
+    def generation_and_epoch(self) -> tuple[int, int]:
         """Of two writers, the newer one is the greater."""
         return self.generation, self.epoch
 
     @property
-    def remote_end(self) -> int:
+    def remote_end_offset(self) -> int:
         """Where the next upload begins."""
         return self.spans[-1].end if self.spans else self.log_start
 
@@ -113,7 +113,7 @@ def spans_filling_page(spans: Sequence[Span]) -> Sequence[Span]:
     return last if len(last) == PAGE_SPANS and all(span.level == last[0].level for span in last) else ()
 
 
-def page_span(spans: Sequence[Span], ref: Ref) -> Span:
+def build_page_span(spans: Sequence[Span], ref: Ref) -> Span:
     """The span of the page that holds these spans."""
     return Span(
         spans[0].start,

@@ -39,7 +39,7 @@ class Stem(NamedTuple):
         return f"{self.start:020d}-{self.end:020d}-{self.generation}-{self.epoch}-{self.attempt:016x}"
 
     @property
-    def writer_rank(self) -> tuple[int, int]:
+    def generation_and_epoch(self) -> tuple[int, int]:
         """Of two writers, the newer one is the greater."""
         return self.generation, self.epoch
 

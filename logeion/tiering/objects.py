@@ -40,7 +40,7 @@ class Ref(msgspec.Struct, frozen=True, gc=False):
         """The reference to an object with these bytes."""
         return Ref(name, len(data), checksum(data))
 
-    def matches(self, data: bytes | memoryview) -> bool:
+    def matches_size_and_checksum(self, data: bytes | memoryview) -> bool:
         """Whether these are the object's bytes."""
         return len(data) == self.size and checksum(data) == self.checksum
 
@@ -50,13 +50,13 @@ def checksum(data: bytes | memoryview) -> int:
     return crc32.iso_hdlc(data)
 
 
-def encode(value: object) -> bytes:
+def encode_object(value: object) -> bytes:
     """The object that holds this value."""
     body = msgspec.json.encode(value, order="deterministic") + b"\n"
     return b"logeion-tier %d %08x\n%b" % (FORMAT, checksum(body), body)
 
 
-def decode(data: bytes | memoryview, kind: type[T], key: str) -> T:
+def decode_object(data: bytes | memoryview, kind: type[T], key: str) -> T:
     """The value in the object ``key``. Raises ``DamagedObjectError``, or ``StoreError`` for an unknown format."""
     head = _HEAD.match(data)
     if head is not None and int(head[1]) != FORMAT:

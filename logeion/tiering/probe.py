@@ -27,7 +27,7 @@ async def probe(store: ObjectStore) -> None:
             raise StoreError(f"{error}; leave the bucket's name out of tiering.endpoint") from None
         if await store.get(key) != (b"second", second) or listed != [key]:
             raise StoreError(f"{store.url} does not show what was just written; use a strongly consistent store")
-        await _expect_missing(store, folder + "absent")
+        await _check_object_is_missing(store, folder + "absent")
     except StoreError:
         with contextlib.suppress(StoreError):
             await store.delete([key])
@@ -49,7 +49,7 @@ async def expect_write_conflict(store: ObjectStore, key: str, version: str | Non
         )
 
 
-async def _expect_missing(store: ObjectStore, key: str) -> None:
+async def _check_object_is_missing(store: ObjectStore, key: str) -> None:
     """A partition begins only when the store says that it has no manifest."""
     try:
         await store.get(key)

@@ -51,12 +51,12 @@ async def rebuild_manifest(remote: RemoteLog, source: TieredPartition, now_ms: i
         found.key.removeprefix(remote.prefix): found async for found in iter_objects(remote.store, remote.prefix)
     }
     stems = {name: stem for name in listing if (stem := names.parse_stem(name))}
-    segments, asides, warnings = await _read_segments_and_asides(remote, stems, listing)
-    given_up = {stem for stem in set(stems.values()) if await _is_set_aside(remote, stem, asides)}
+    segments, asides, warnings = await _read_segments_and_diverged_ranges(remote, stems, listing)
+    given_up = {stem for stem in set(stems.values()) if await _is_in_diverged_range(remote, stem, asides)}
     chain = _newest_segment_chain([segment for segment in segments if segment.stem not in given_up], start)
     chunk_stems = [stem for name, stem in stems.items() if name.endswith(names.CHUNK) and stem not in given_up]
     _check_no_gap(remote, chain, chunk_stems, given_up, start)
-    generation, epoch = max((stem.writer_rank for stem in stems.values()), default=(0, 0))
+    generation, epoch = max((stem.generation_and_epoch for stem in stems.values()), default=(0, 0))
     spans = [segment.span for segment in chain]
     chunks = [chunk for segment in chain for chunk in segment.chunks]
     if chunks and (last := (await _read_batch_headers(remote, chunks[-1]))[-1]).count:
@@ -71,12 +71,14 @@ async def rebuild_manifest(remote: RemoteLog, source: TieredPartition, now_ms: i
         spans=spans,
         set_aside=[aside for aside, _ in asides],
     )
-    if any(stem.end > manifest.remote_end for stem in chunk_stems):
-        warnings.append(f"chunks above offset {manifest.remote_end} are left out, as those of an unfinished upload")
+    if any(stem.end > manifest.remote_end_offset for stem in chunk_stems):
+        warnings.append(
+            f"chunks above offset {manifest.remote_end_offset} are left out, as those of an unfinished upload"
+        )
     return Rebuilt(manifest, warnings)
 
 
-async def _read_segments_and_asides(
+async def _read_segments_and_diverged_ranges(
     remote: RemoteLog, stems: dict[str, Stem], listing: dict[str, Listed]
 ) -> tuple[list[_Segment], list[tuple[SetAside, Manifest]], list[str]]:
     """The whole segments, the set-aside ranges, and a warning for each upload that is incomplete or damaged."""
@@ -89,7 +91,7 @@ async def _read_segments_and_asides(
                 segments.append(await _load_segment(remote, name, stem, listing))
             elif name.endswith(names.ASIDE):
                 cut, ref = await _read_object(remote, name, Manifest)
-                asides.append((SetAside(stem.start, stem.end, cut.size, cut.writer_rank, ref), cut))
+                asides.append((SetAside(stem.start, stem.end, cut.size, cut.generation_and_epoch, ref), cut))
         except (MissingObjectError, DamagedObjectError) as error:
             warnings.append(f"offsets {stem.start} to {stem.end - 1} of one upload are left out: {error}")
     return segments, asides, warnings
@@ -121,7 +123,7 @@ def _choose_log_start(chain: list[_Segment], asides: list[tuple[SetAside, Manife
 
 async def _read_object(remote: RemoteLog, name: str, kind: type[objects.T]) -> tuple[objects.T, Ref]:
     data = bytes((await remote.store.get(remote.prefix + name)).data)
-    return objects.decode(data, kind, remote.prefix + name), Ref.from_data(name, data)
+    return objects.decode_object(data, kind, remote.prefix + name), Ref.from_data(name, data)
 
 
 async def _load_segment(remote: RemoteLog, name: str, stem: Stem, listing: dict[str, Listed]) -> _Segment:
@@ -135,12 +137,13 @@ async def _load_segment(remote: RemoteLog, name: str, stem: Stem, listing: dict[
     return _Segment(stem, span, index.chunks, modified_ms)
 
 
-async def _is_set_aside(remote: RemoteLog, stem: Stem, asides: list[tuple[SetAside, Manifest]]) -> bool:
+async def _is_in_diverged_range(remote: RemoteLog, stem: Stem, asides: list[tuple[SetAside, Manifest]]) -> bool:
     """A leader takes back from such segments what is its own. Only it can know that."""
     for aside, cut in asides:
         by = names.parse_stem(aside.ref.name)
-        if aside.may_contain(stem) and (
-            (by and stem.writer_rank < by.writer_rank) or await remote.spans_contain_stem(cut.spans, stem)
+        if aside.may_contain_objects_of(stem) and (
+            (by and stem.generation_and_epoch < by.generation_and_epoch)
+            or await remote.spans_contain_stem(cut.spans, stem)
         ):
             return True
     return False
@@ -156,14 +159,14 @@ def _newest_segment_chain(segments: list[_Segment], start: int) -> list[_Segment
     choices = [segment for ending in by_end.values() for segment in ending]
     while choices:
         chain.append(
-            max(choices, key=lambda segment: (segment.stem.writer_rank, segment.stem.end, segment.modified_ms))
+            max(choices, key=lambda segment: (segment.stem.generation_and_epoch, segment.stem.end, segment.modified_ms))
         )
         choices = by_end.pop(chain[-1].stem.start, [])
     return chain[::-1]
 
 
 async def _read_batch_headers(remote: RemoteLog, chunk: Chunk) -> list[BatchHeader]:
-    return [header for _, header in iter_headers(await remote.read(chunk.ref))]
+    return [header for _, header in iter_headers(await remote.read_verified_object(chunk.ref))]
 
 
 async def _find_epoch_starts(remote: RemoteLog, chunks: Sequence[Chunk]) -> list[tuple[int, int]]:

@@ -56,35 +56,39 @@ class RemoteLog:
         """The manifest and its version tag. Raises ``MissingObjectError``."""
         key = self.prefix + names.MANIFEST
         data, version = await self.store.get(key, bytes_max=manifest.BYTES_MAX)
-        found = objects.decode(data, Manifest, key)
-        if found.source.prefix != self.prefix:
-            raise objects.damaged_object_error(key, f"it belongs to {found.source.prefix}")
+        found = objects.decode_object(data, Manifest, key)
+        if found.source.key_prefix != self.prefix:
+            raise objects.damaged_object_error(key, f"it belongs to {found.source.key_prefix}")
         return found, version
 
-    async def read(self, ref: Ref) -> bytes | memoryview:
+    async def read_verified_object(self, ref: Ref) -> bytes | memoryview:
         """The bytes of a chunk, or of another immutable object."""
         data, _ = await self.store.get(self.prefix + ref.name, bytes_max=ref.size)
-        if not ref.matches(data):
+        if not ref.matches_size_and_checksum(data):
             raise objects.damaged_object_error(self.prefix + ref.name, "its checksum is wrong")
         return data
 
     async def read_index(self, segment: Span) -> Index:
         """The index of a span of level 0."""
-        return await self._load_decoded(segment.ref, Index)
+        return await self._read_and_decode_cached(segment.ref, Index)
 
-    async def read_page(self, span: Span) -> list[Span]:
+    async def read_manifest_page(self, span: Span) -> list[Span]:
         """The spans inside a span above level 0."""
-        return await self._load_decoded(span.ref, list[Span])
+        return await self._read_and_decode_cached(span.ref, list[Span])
 
     async def read_set_aside_manifest(self, aside: SetAside) -> Manifest:
         """The manifest of segments that were set aside."""
-        return await self._load_decoded(aside.ref, Manifest)
+        return await self._read_and_decode_cached(aside.ref, Manifest)
 
     async def find_segment(self, spans: Sequence[Span], offset: int, timestamp: int | None = None) -> Span | None:
         """The first segment that ends above ``offset``, and whose largest timestamp is at least ``timestamp``."""
         for span in spans:
             if span.end > offset and (timestamp is None or span.max_timestamp >= timestamp):
-                found = await self.find_segment(await self.read_page(span), offset, timestamp) if span.level else span
+                found = (
+                    await self.find_segment(await self.read_manifest_page(span), offset, timestamp)
+                    if span.level
+                    else span
+                )
                 if found is not None:
                     return found
         return None
@@ -94,7 +98,7 @@ class RemoteLog:
         found: list[Span] = []
         for span in spans:
             if span.level and span.start < offset < span.end:
-                found += await self.unpack_pages_at(await self.read_page(span), offset)
+                found += await self.unpack_pages_at(await self.read_manifest_page(span), offset)
             else:
                 found.append(span)
         return found
@@ -105,13 +109,13 @@ class RemoteLog:
             if span.start <= stem.start < span.end:
                 if names.parse_stem(span.ref.name) == stem:
                     return True
-                return span.level > 0 and await self.spans_contain_stem(await self.read_page(span), stem)
+                return span.level > 0 and await self.spans_contain_stem(await self.read_manifest_page(span), stem)
         return False
 
-    async def _load_decoded(self, ref: Ref, kind: type[T]) -> T:
+    async def _read_and_decode_cached(self, ref: Ref, kind: type[T]) -> T:
         async with self._loading.setdefault(ref, asyncio.Lock()):
             value = self._decoded.get(self.prefix, ref)
             if value is None:
-                value = objects.decode(await self.read(ref), kind, self.prefix + ref.name)
+                value = objects.decode_object(await self.read_verified_object(ref), kind, self.prefix + ref.name)
                 self._decoded.put(self.prefix, ref, value)
         return cast(T, value)

@@ -89,7 +89,7 @@ async def iter_objects(store: ObjectStore, prefix: str) -> AsyncIterator[Listed]
         after = page[-1].key
 
 
-def check_key(key: str) -> str:
+def validate_object_key(key: str) -> str:
     """The key, if all stores take it as it is. Keys from a damaged manifest must not lead out of the store."""
     if not all(_PART.fullmatch(part) for part in key.split("/")):
         raise StoreError(f"{key[:300]!r} is not a valid name of an object")

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from .stores import OBJECT_BYTES_MAX, PAGE_MAX, Listed, Stored, StoreError, check_key
+from .stores import OBJECT_BYTES_MAX, PAGE_MAX, Listed, Stored, StoreError, validate_object_key
 
 T = TypeVar("T")
 THREADS, BUSY_S = 32, 0.02
@@ -25,20 +25,22 @@ class ThreadedStore(ABC):
         self._idle = threading.Semaphore(THREADS)
 
     async def get(self, key: str, *, bytes_max: int = OBJECT_BYTES_MAX) -> Stored:
-        return await self._run_in_thread("read", key, lambda: self._get(check_key(key), bytes_max))
+        return await self._run_in_thread("read", key, lambda: self._get(validate_object_key(key), bytes_max))
 
     async def put(self, key: str, data: bytes) -> None:
-        await self._run_in_thread("write", key, lambda: self._put(check_key(key), data))
+        await self._run_in_thread("write", key, lambda: self._put(validate_object_key(key), data))
 
     async def put_if_version(self, key: str, data: bytes, version: str | None) -> str:
-        return await self._run_in_thread("write", key, lambda: self._put_if_version(check_key(key), data, version))
+        return await self._run_in_thread(
+            "write", key, lambda: self._put_if_version(validate_object_key(key), data, version)
+        )
 
     async def delete(self, keys: Sequence[str]) -> None:
-        if checked := [check_key(key) for key in keys]:
+        if checked := [validate_object_key(key) for key in keys]:
             await self._run_in_thread("delete", checked[0], lambda: self._delete(checked))
 
     async def list(self, prefix: str, *, after: str = "", limit: int = PAGE_MAX) -> Sequence[Listed]:
-        folder = prefix and check_key(prefix.removesuffix("/")) + "/"
+        folder = prefix and validate_object_key(prefix.removesuffix("/")) + "/"
         return await self._run_in_thread("list", folder, lambda: self._list(folder, after, limit))
 
     async def _run_in_thread(self, verb: str, key: str, call: Callable[[], T]) -> T:

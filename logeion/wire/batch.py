@@ -135,12 +135,12 @@ class BatchHeader:
         return (self.base_sequence + self.last_offset_delta) & 0x7FFFFFFF
 
     @property
-    def codec(self) -> int:
+    def compression_codec(self) -> int:
         """0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""
         return self.attributes & CODEC_MASK
 
     @property
-    def log_append_time(self) -> bool:
+    def has_log_append_time(self) -> bool:
         """Whether all records have the broker's time, ``max_timestamp``."""
         return self.attributes & LOG_APPEND_TIME != 0
 
@@ -159,7 +159,7 @@ class BatchHeader:
         return self.base_timestamp if self.attributes & DELETE_HORIZON else None
 
     @property
-    def has_producer(self) -> bool:
+    def has_producer_id(self) -> bool:
         """Whether an idempotent producer wrote the batch."""
         return self.producer_id >= 0
 
@@ -299,7 +299,7 @@ def copy_with_offset_and_epoch(view: Bytes, base_offset: int, leader_epoch: int)
     return _pack_stamp(base_offset, len(data) - LENGTH_OVERHEAD, leader_epoch) + data[MAGIC_AT:]
 
 
-def restamp_time(view: Bytes, append_time_ms: int | None) -> bytearray:
+def copy_with_append_time(view: Bytes, append_time_ms: int | None) -> bytearray:
     """A copy of the batch with the broker's time as LogAppendTime, or with CreateTime if the time is None.
 
     Only the header changes (bit 3, max timestamp, CRC), as in Kafka: records keep their deltas, which readers of

@@ -15,7 +15,7 @@ from fastcrc import crc32
 
 from .batch import CODEC_MASK, BatchHeader, new_batch
 from .errors import CorruptMessageError
-from .varints import get_varint
+from .varints import read_zigzag_varint
 
 # A block is the unit of cutting. It has one record, or several that together have at most this size.
 BLOCK_BYTES: Final = 2048
@@ -34,7 +34,7 @@ class BatchIndex:
         self._counts = array("I", [0])
         self._crcs = array("I", [0])
         try:
-            self._find_blocks(body)
+            self._index_record_blocks(body)
         except IndexError:
             raise CorruptMessageError(f"batch at offset {header.base_offset}: a record is cut short") from None
 
@@ -43,7 +43,7 @@ class BatchIndex:
         """The size of the index."""
         return 16 * len(self._deltas)
 
-    def _find_blocks(self, body: bytes) -> None:
+    def _index_record_blocks(self, body: bytes) -> None:
         at, block_limit = 0, BLOCK_BYTES
         for number in range(self.header.count):
             byte = body[at]
@@ -52,19 +52,19 @@ class BatchIndex:
             elif not byte & 1 and body[at + 1] < 128:
                 size, start = body[at + 1] << 6 | (byte & 127) >> 1, at + 2
             else:
-                size, start = get_varint(body, at)
+                size, start = read_zigzag_varint(body, at)
             if size <= 0:
                 raise CorruptMessageError(f"batch at offset {self.header.base_offset}: a record of {size} bytes")
             if start + size > block_limit and number:
-                delta_at = get_varint(body, start + 1)[1]
-                self._end_block(body, at, number, get_varint(body, delta_at)[0])
+                delta_at = read_zigzag_varint(body, start + 1)[1]
+                self._add_block_boundary(body, at, number, read_zigzag_varint(body, delta_at)[0])
                 block_limit = at + BLOCK_BYTES
             at = start + size
         if at != len(body):
             raise CorruptMessageError(f"batch at offset {self.header.base_offset}: the records do not fill it exactly")
-        self._end_block(body, at, self.header.count, self.header.last_offset_delta + 1)
+        self._add_block_boundary(body, at, self.header.count, self.header.last_offset_delta + 1)
 
-    def _end_block(self, body: bytes, end: int, count: int, next_delta: int) -> None:
+    def _add_block_boundary(self, body: bytes, end: int, count: int, next_delta: int) -> None:
         if not self._deltas[-1] + count - self._counts[-1] <= next_delta <= self.header.last_offset_delta + 1:
             raise CorruptMessageError(f"batch at offset {self.header.base_offset}: the offsets are out of order")
         self._crcs.append(_crc32c(body[self._positions[-1] : end], self._crcs[-1]))

@@ -33,7 +33,7 @@ from .fields import Struct
 from .integers import int16_at, int32_at
 from .native import mypyc_attr
 from .quick import QuickResponse
-from .varints import skip_tags
+from .varints import skip_tagged_fields
 
 API_VERSIONS: Final = 18
 
@@ -93,7 +93,7 @@ def parse_header(frame: Bytes, start: int = 0) -> RequestHeader:
 
     Raises UnknownApiError, UnknownVersionError, TruncatedError or MalformedError; the caller then closes the
     connection. For an unknown version of ApiVersions the header is returned all the same, because the request must be
-    answered (see ``unsupported_api_versions``).
+    answered (see ``encode_api_versions_error``).
     """
     end = len(frame)
     try:
@@ -117,7 +117,7 @@ def parse_header(frame: Bytes, start: int = 0) -> RequestHeader:
             count = frame[at]
             at += 1
             if count:
-                at = skip_tags(memoryview(frame), count, at, end)
+                at = skip_tagged_fields(memoryview(frame), count, at, end)
         return RequestHeader(key, version, correlation_id, client_id, at - start)
     except IndexError as cause:
         raise TruncatedError(f"request header cut short in a frame of {end - start} bytes") from cause
@@ -135,7 +135,7 @@ def decode_request(header: RequestHeader, frame: Bytes) -> Struct:
     if codecs.request_decoder is None:
         most = ELEMENTS_MAX["request"]
         codecs.request_decoder = compile_decoder(codecs.api.request, header.api_version, codecs.flexible, most)
-    return _decode(codecs.request_decoder, memoryview(frame), header.body_at)[0]
+    return _decode_message(codecs.request_decoder, memoryview(frame), header.body_at)[0]
 
 
 def encode_response(header: RequestHeader, body: Response) -> list[Buffer]:
@@ -147,7 +147,7 @@ def encode_response(header: RequestHeader, body: Response) -> list[Buffer]:
     if codecs.response_encoder is None:
         codecs.response_encoder = compile_encoder(codecs.api.response, header.api_version, codecs.flexible)
     head = _pack_response_header_with_tags if codecs.response_tags else _pack_response_header
-    return _encode(codecs.response_encoder, body, bytearray(head(header.correlation_id)))
+    return _encode_to_frame(codecs.response_encoder, body, bytearray(head(header.correlation_id)))
 
 
 def decode_small_request(header: RequestHeader, frame: memoryview, elements_max: int) -> Struct | None:
@@ -159,7 +159,7 @@ def decode_small_request(header: RequestHeader, frame: memoryview, elements_max:
             codecs.api.request, header.api_version, codecs.flexible, elements_max, short_strings=True
         )
     try:
-        return _decode(decoder, frame, header.body_at)[0]
+        return _decode_message(decoder, frame, header.body_at)[0]
     except TooManyError:
         return None
 
@@ -210,7 +210,7 @@ def encode_request(
     buffer += name
     if codecs.flexible:
         buffer.append(0)
-    return _encode(codecs.request_encoder, body, buffer)
+    return _encode_to_frame(codecs.request_encoder, body, buffer)
 
 
 def decode_response(api_key: int, version: int, frame: Bytes) -> tuple[int, Struct]:
@@ -225,16 +225,16 @@ def decode_response(api_key: int, version: int, frame: Bytes) -> tuple[int, Stru
         if codecs.response_tags:
             at = 5
             if frame[4]:
-                at = skip_tags(memoryview(frame), frame[4], 5, len(frame))
+                at = skip_tagged_fields(memoryview(frame), frame[4], 5, len(frame))
     except (struct.error, IndexError) as cause:
         raise TruncatedError(f"response header cut short in a frame of {len(frame)} bytes") from cause
-    body, end = _decode(codecs.response_decoder, memoryview(frame), at)
+    body, end = _decode_message(codecs.response_decoder, memoryview(frame), at)
     if end != len(frame):
         raise MalformedError(f"{len(frame) - end} bytes left over after the message in a frame of {len(frame)}")
     return correlation_id, body
 
 
-def unsupported_api_versions(correlation_id: int) -> list[Buffer]:
+def encode_api_versions_error(correlation_id: int) -> list[Buffer]:
     """The answer to an ApiVersions request of an unsupported version (KIP-511).
 
     It is a frame of version 0 with error 35 and the supported range of versions.
@@ -247,7 +247,7 @@ def unsupported_api_versions(correlation_id: int) -> list[Buffer]:
     return encode_response(RequestHeader(API_VERSIONS, 0, correlation_id, None, 0), body)
 
 
-def _decode(decoder: Decoder, frame: memoryview, at: int) -> tuple[Struct, int]:
+def _decode_message(decoder: Decoder, frame: memoryview, at: int) -> tuple[Struct, int]:
     """The message, and the position in the frame at which it ends."""
     try:
         return decoder(frame, at, len(frame))
@@ -261,7 +261,7 @@ def _to_decode_error(cause: Exception, size: int) -> MalformedError | TruncatedE
     return TruncatedError(f"message cut short in a frame of {size} bytes")
 
 
-def _encode(encoder: Encoder, body: Response, buffer: bytearray) -> list[Buffer]:
+def _encode_to_frame(encoder: Encoder, body: Response, buffer: bytearray) -> list[Buffer]:
     out: list[Buffer] = []
     try:
         buffer = encoder(body, buffer, out)

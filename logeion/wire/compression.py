@@ -67,9 +67,9 @@ def decompress(codec: int, data: Bytes, limit: int) -> memoryview:
                 return _decompress_xerial(view, limit)
             return _decompress_snappy(view, limit)
         case 3:
-            return _decompress_growing("lz4", view, None, limit)
+            return _decompress_with_growing_buffer("lz4", view, None, limit)
         case 4:
-            return _decompress_growing("zstd", view, _zstd_content_size(view), limit)
+            return _decompress_with_growing_buffer("zstd", view, _zstd_content_size(view), limit)
     raise DecompressionError(f"unknown codec {codec}")
 
 
@@ -167,7 +167,7 @@ def _compress_lz4(view: memoryview, level: int | None) -> bytes:
     return b"".join(pieces)
 
 
-def _decompress_growing(name: str, view: memoryview, declared: int | None, limit: int) -> memoryview:
+def _decompress_with_growing_buffer(name: str, view: memoryview, declared: int | None, limit: int) -> memoryview:
     """Decompress into a buffer of guessed size, with a larger one each time it was too small, up to the limit."""
     if declared is not None and declared > limit:
         raise _oversized_error(name, limit)

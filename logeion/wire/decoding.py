@@ -18,9 +18,9 @@ import msgspec
 
 from .error_base import MalformedError, TruncatedError
 from .fields import Struct
-from .plan import FIXED, Field, fields_of, min_element_size, split_plain_and_tagged
+from .plan import FIXED, Field, min_element_size, split_plain_and_tagged, wire_fields_for_version
 from .source import FunctionSource
-from .varints import read_uvarint, skip_tags
+from .varints import read_multibyte_uvarint, skip_tagged_fields
 
 Decoder = Callable[[memoryview, int, int], tuple[Any, int]]
 
@@ -39,17 +39,17 @@ def compile_decoder(
     message: type[Struct], version: int, flexible: bool, elements_max: int, *, short_strings: bool = False
 ) -> Decoder:
     """The decoder of this message in this version, for at most ``elements_max`` array elements in all."""
-    decoder: Decoder = _compile(message, version, flexible, elements_max, short_strings, steps=False)
+    decoder: Decoder = _generate_decoder(message, version, flexible, elements_max, short_strings, steps=False)
     return decoder
 
 
 def compile_stepping_decoder(message: type[Struct], version: int, flexible: bool, elements_max: int) -> SteppingDecoder:
     """A decoder with ``short_strings``, as a generator that yields before each array element."""
-    decoder: SteppingDecoder = _compile(message, version, flexible, elements_max, True, steps=True)
+    decoder: SteppingDecoder = _generate_decoder(message, version, flexible, elements_max, True, steps=True)
     return decoder
 
 
-def _compile(
+def _generate_decoder(
     message: type[Struct], version: int, flexible: bool, elements_max: int, short_strings: bool, *, steps: bool
 ) -> Any:
     source = FunctionSource(f"decode_{message.__name__}_v{version}{'_in_steps' * steps}")
@@ -93,8 +93,8 @@ _HELPERS = {
     "long": _raise_string_too_long,
     "null": _raise_unexpected_null,
     "tag_size": _raise_wrong_tag_size,
-    "read_uvarint": read_uvarint,
-    "skip_tags": skip_tags,
+    "read_uvarint": read_multibyte_uvarint,
+    "skip_tags": skip_tagged_fields,
     "unpack_from": struct.unpack_from,
 }
 
@@ -135,7 +135,7 @@ class _Writer:
 
     def emit_struct(self, message: type[Struct]) -> str:
         """Write the code that reads all fields; returns the expression that makes the struct."""
-        fields = fields_of(message, self.version)
+        fields = wire_fields_for_version(message, self.version)
         plain, tagged = split_plain_and_tagged(fields)
         values: dict[str, str] = {}
         for field in plain:

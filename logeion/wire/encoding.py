@@ -18,7 +18,7 @@ import msgspec
 from .buffers import Buffer
 from .error_base import EncodeError
 from .fields import Struct
-from .plan import FIXED, Field, fields_of, split_plain_and_tagged
+from .plan import FIXED, Field, split_plain_and_tagged, wire_fields_for_version
 from .source import FunctionSource
 from .varints import encode_uvarint
 
@@ -34,17 +34,17 @@ SteppingEncoder = Callable[[Any, bytearray, list[Buffer]], Generator[int, None, 
 
 def compile_encoder(message: type[Struct], version: int, flexible: bool) -> Encoder:
     """The encoder of this message in this version."""
-    encoder: Encoder = _compile(message, version, flexible, steps=False)
+    encoder: Encoder = _generate_encoder(message, version, flexible, steps=False)
     return encoder
 
 
 def compile_stepping_encoder(message: type[Struct], version: int, flexible: bool) -> SteppingEncoder:
     """The encoder as a generator. It yields the size of its buffer whenever the buffer has grown by ``STEP_BYTES``."""
-    encoder: SteppingEncoder = _compile(message, version, flexible, steps=True)
+    encoder: SteppingEncoder = _generate_encoder(message, version, flexible, steps=True)
     return encoder
 
 
-def _compile(message: type[Struct], version: int, flexible: bool, *, steps: bool) -> Any:
+def _generate_encoder(message: type[Struct], version: int, flexible: bool, *, steps: bool) -> Any:
     source = FunctionSource(f"encode_{message.__name__}_v{version}{'_in_steps' * steps}")
     writer = _Writer(source, version, flexible, steps)
     if steps:
@@ -68,7 +68,7 @@ def _raise_unexpected_null(field: str) -> NoReturn:
     raise EncodeError(f"{field} is None, but must not be null in this version")
 
 
-def _put_records(out: list[Buffer], buffer: bytearray, records: Buffer | list[Buffer]) -> bytearray:
+def _append_records_without_copy(out: list[Buffer], buffer: bytearray, records: Buffer | list[Buffer]) -> bytearray:
     out.append(buffer)
     if type(records) is list:
         out.extend(records)
@@ -80,7 +80,7 @@ def _put_records(out: list[Buffer], buffer: bytearray, records: Buffer | list[Bu
 _HELPERS = {
     "uuid": _encode_uuid,
     "null": _raise_unexpected_null,
-    "put_records": _put_records,
+    "put_records": _append_records_without_copy,
     "uvarint": encode_uvarint,
     "pack": struct.pack,
 }
@@ -120,7 +120,7 @@ class _Writer:
         self.pending.clear()
 
     def emit_struct(self, message: type[Struct], value: str) -> None:
-        plain, tagged = split_plain_and_tagged(fields_of(message, self.version))
+        plain, tagged = split_plain_and_tagged(wire_fields_for_version(message, self.version))
         for field in plain:
             self.emit_field(message, field, f"{value}.{field.name}")
         if not self.flexible:

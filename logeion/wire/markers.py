@@ -33,7 +33,7 @@ class Marker(NamedTuple):
     coordinator_epoch: int
 
 
-def build_marker(
+def build_txn_marker_batch(
     producer_id: int, producer_epoch: int, *, commit: bool, coordinator_epoch: int, timestamp: int
 ) -> bytes:
     """The control batch that ends this producer's transaction, with base offset 0."""
@@ -43,10 +43,10 @@ def build_marker(
     )
 
 
-def read_marker(batch: Bytes, header: BatchHeader) -> Marker | None:
+def read_txn_marker(batch: Bytes, header: BatchHeader) -> Marker | None:
     """The marker in a whole control batch. None for another type of control batch, and for one that Kafka's compaction
     has emptied. Raises ``CorruptMessageError``."""
-    if header.count != 1 or header.codec:
+    if header.count != 1 or header.compression_codec:
         return None
     (record,) = decode_batch_records(memoryview(batch), header, max_bytes=header.size)
     try:
@@ -58,7 +58,7 @@ def read_marker(batch: Bytes, header: BatchHeader) -> Marker | None:
         raise CorruptMessageError(f"the control record at offset {header.base_offset} is cut short") from None
 
 
-def skip_markers(data: Bytes, at: int) -> int:
+def skip_to_last_marker(data: Bytes, at: int) -> int:
     """The position of the last marker of the run that begins at ``at``; without a marker there, ``at``.
 
     The caller reads that last one, and so learns the offset. A run has at most 2,000 markers.

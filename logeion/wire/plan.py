@@ -37,7 +37,7 @@ class Field(msgspec.Struct, frozen=True):
     default: Any
 
 
-def fields_of(struct: type[Struct], version: int) -> list[Field]:
+def wire_fields_for_version(struct: type[Struct], version: int) -> list[Field]:
     """All fields of the class in the order of the wire; ``present`` says whether the version has the field."""
     return [_field_for_version(entry, version) for entry in _field_definitions(struct)]
 
@@ -52,7 +52,7 @@ def split_plain_and_tagged(fields: list[Field]) -> tuple[list[Field], list[Field
 def min_element_size(field: Field, version: int, flexible: bool) -> int:
     """The fewest bytes that one element of an array takes, to check an array's count against the bytes left."""
     if field.struct is not None:
-        plain, _ = split_plain_and_tagged(fields_of(field.struct, version))
+        plain, _ = split_plain_and_tagged(wire_fields_for_version(field.struct, version))
         return sum(_min_field_size(part, version, flexible) for part in plain) + flexible
     if field.kind in FIXED_SIZE:
         return FIXED_SIZE[field.kind]

@@ -162,13 +162,13 @@ class Pieces:
         self._done: list[Buffer] = []
         self._size = 0
 
-    def add(self, piece: bytes) -> None:
+    def add_bytes(self, piece: bytes) -> None:
         self._run.append(piece)
         self._size += len(piece)
 
     def add_records(self, records: Buffer) -> None:
         if isinstance(records, bytes) and len(records) <= COPIED_MAX:
-            self.add(records)
+            self.add_bytes(records)
         elif size := len(records):
             self._done += (b"" if self._run is self._first else b"".join(self._run), records)
             self._run = []

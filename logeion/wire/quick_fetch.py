@@ -70,7 +70,7 @@ class Fetch:
 
 
 def convert_fetch_request(request: FetchRequest, version: int) -> Fetch:
-    """What ``read_fetch`` would make of a request that the generated decoder has read."""
+    """What ``try_decode_fetch_request`` would make of a request that the generated decoder has read."""
     steps = convert_fetch_in_steps(request, version)
     try:
         while True:
@@ -107,7 +107,7 @@ def convert_fetch_in_steps(request: FetchRequest, version: int) -> Generator[Non
     return fetch
 
 
-def read_fetch(data: bytes, at: int, version: int, elements_max: int) -> Fetch | None:
+def try_decode_fetch_request(data: bytes, at: int, version: int, elements_max: int) -> Fetch | None:
     """The request whose body begins at this position; None unless it is usual, and has no more array elements."""
     if version < RACKS_SINCE:
         return None
@@ -195,15 +195,15 @@ class Fetched(QuickResponse):
         flexible, by_id = version >= FLEXIBLE_SINCE, version >= IDS_SINCE
         pack, tags = (_pack_flexible, b"\0") if flexible else (_pack_old, b"")
         pieces = Pieces()
-        pieces.add(_pack_head(self.throttle_time_ms, self.error_code, self.session_id))
-        pieces.add(encode_length(len(self.responses), flexible))
+        pieces.add_bytes(_pack_head(self.throttle_time_ms, self.error_code, self.session_id))
+        pieces.add_bytes(encode_length(len(self.responses), flexible))
         for topic in self.responses:
-            pieces.add(encode_topic_name_or_id(topic.topic_id if by_id else topic.topic, by_id, flexible))
-            pieces.add(encode_length(len(topic.partitions), flexible))
+            pieces.add_bytes(encode_topic_name_or_id(topic.topic_id if by_id else topic.topic, by_id, flexible))
+            pieces.add_bytes(encode_length(len(topic.partitions), flexible))
             for result in topic.partitions:
                 if result.aborted_transactions or result.current_leader is not None:
                     return None
-                pieces.add(
+                pieces.add_bytes(
                     pack(
                         result.partition_index,
                         result.error_code,
@@ -214,9 +214,9 @@ class Fetched(QuickResponse):
                         result.preferred_read_replica,
                     )
                 )
-                pieces.add(encode_length(len(result.records), flexible))
+                pieces.add_bytes(encode_length(len(result.records), flexible))
                 pieces.add_records(result.records)
-                pieces.add(tags)
-            pieces.add(tags)
-        pieces.add(tags)
+                pieces.add_bytes(tags)
+            pieces.add_bytes(tags)
+        pieces.add_bytes(tags)
         return pieces.build_frame(correlation_id, flexible)

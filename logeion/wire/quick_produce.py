@@ -79,28 +79,28 @@ class Produce(QuickResponse):
         rest = _FLEXIBLE_REST if flexible else _OLD_REST if version >= RECORD_ERRORS_SINCE else b""
         tags = b"\0" if flexible else b""
         pieces = Pieces()
-        pieces.add(encode_length(len(self.responses), flexible))
+        pieces.add_bytes(encode_length(len(self.responses), flexible))
         for topic in self.responses:
             if topic.head:
-                pieces.add(topic.head)
+                pieces.add_bytes(topic.head)
             else:
-                pieces.add(encode_topic_name_or_id(topic.topic_id if by_id else topic.name, by_id, flexible))
-                pieces.add(encode_length(len(topic.partition_responses), flexible))
+                pieces.add_bytes(encode_topic_name_or_id(topic.topic_id if by_id else topic.name, by_id, flexible))
+                pieces.add_bytes(encode_length(len(topic.partition_responses), flexible))
             for batch in topic.partition_responses:
                 # Only an error sets the other fields.
                 if batch.error_code:
                     return None
-                pieces.add(
+                pieces.add_bytes(
                     _pack_outcome(batch.index, 0, batch.base_offset, batch.log_append_time_ms, batch.log_start_offset)
                 )
-                pieces.add(rest)
-            pieces.add(tags)
-        pieces.add(_pack_throttle(self.throttle_time_ms) if self.throttle_time_ms else b"\0\0\0\0")
-        pieces.add(tags)
+                pieces.add_bytes(rest)
+            pieces.add_bytes(tags)
+        pieces.add_bytes(_pack_throttle(self.throttle_time_ms) if self.throttle_time_ms else b"\0\0\0\0")
+        pieces.add_bytes(tags)
         return pieces.build_frame(correlation_id, flexible)
 
 
-def read_produce(data: bytes, at: int, version: int, elements_max: int) -> Produce | None:
+def try_decode_produce_request(data: bytes, at: int, version: int, elements_max: int) -> Produce | None:
     """The request whose body begins at this position; None unless it is usual, and has no more array elements."""
     cursor = Cursor(data, at, version >= FLEXIBLE_SINCE, elements_max)
     try:

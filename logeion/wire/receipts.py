@@ -23,6 +23,6 @@ def receipt_name_with_topic(name: str, topic: str) -> str:
     return f"{_PREFIX}{topic[:_TOPIC_MAX]}.{name.removeprefix(_PREFIX)}"
 
 
-def is_receipt(group: str) -> bool:
+def is_receipt_group(group: str) -> bool:
     """Whether the group has such a name."""
     return _NAME.fullmatch(group) is not None

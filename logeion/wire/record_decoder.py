@@ -150,7 +150,7 @@ def _read_length_prefixed(data: bytes, at: int) -> tuple[bytes | None, int]:
 
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """``varints.get_varint``, whose module is compiled."""
+    """``varints.read_zigzag_varint``, whose module is compiled."""
     value = shift = 0
     while (byte := data[at]) > 127:
         if shift > 56:

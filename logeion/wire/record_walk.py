@@ -46,7 +46,7 @@ class RecordWalk:
         self._size: i64 = len(body)
         self._header = header
         self._count: i64 = header.count
-        self._has_append_time = header.log_append_time
+        self._has_append_time = header.has_log_append_time
         self._window = b""
         self._window_at: i64 = 0
         # Up to this position in the window, a record's head cannot reach beyond the window.
@@ -62,7 +62,7 @@ class RecordWalk:
         if self._headers_left or self.index + 1 < self._count:
             self._items_left, self._page_end = PAGE_ITEMS, self.stop + PAGE_BYTES
             return True
-        self._check_end()
+        self._check_no_trailing_bytes()
         return False
 
     def next_record(self) -> bool:
@@ -71,7 +71,7 @@ class RecordWalk:
             if self._headers_left:
                 return self._skip_headers()
             if self.index + 1 >= self._count:
-                self._check_end()
+                self._check_no_trailing_bytes()
                 return False
             return self._items_left > 0 and self.stop <= self._page_end and self._read_record()
         except IndexError:
@@ -84,11 +84,11 @@ class RecordWalk:
             return self._window[start - shift : stop - shift]
         return self._body[start:stop].tobytes()
 
-    def _check_end(self) -> None:
+    def _check_no_trailing_bytes(self) -> None:
         if self.stop != self._size:
             raise CorruptMessageError(f"{self._size - self.stop} bytes left over after {self._count} records")
 
-    def _move_window(self, at: i64) -> bytes:
+    def _move_read_window(self, at: i64) -> bytes:
         """Let the window begin at this position of the current window."""
         self._window_at += at
         self._window = self._body[self._window_at : self._window_at + WINDOW_BYTES].tobytes()
@@ -101,7 +101,7 @@ class RecordWalk:
         self.start = self.stop
         data, at = self._window, self.stop - self._window_at
         if at > self._safe:
-            data, at = self._move_window(at), 0
+            data, at = self._move_read_window(at), 0
         shift = self._window_at
         byte: i64
         # A byte without the bits 0x81 is a whole varint that is not negative. In plain Python, a call for each would
@@ -122,13 +122,13 @@ class RecordWalk:
         if size > 0:
             at += size
         if at > self._safe:
-            data, at = self._move_window(at), 0
+            data, at = self._move_read_window(at), 0
         size, at = _read_varint(data, at) if (byte := data[at]) & 0x81 else (byte >> 1, at + 1)
         self.is_tombstone = size < 0
         if size > 0:
             at += size
         if at > self._safe:
-            data, at = self._move_window(at), 0
+            data, at = self._move_read_window(at), 0
         if not data[at] and self._window_at + at + 1 == self.stop:
             return True
         self._headers_left, self._header_at = _read_varint(data, at)
@@ -143,13 +143,13 @@ class RecordWalk:
             raise CorruptMessageError(f"{count} headers announced, {left} bytes left in the record")
         while count and self._items_left > 0:
             if at > self._safe:
-                data, at = self._move_window(at), 0
+                data, at = self._move_read_window(at), 0
             size, at = _read_varint(data, at) if (byte := data[at]) & 0x81 else (byte >> 1, at + 1)
             if size < 0:
                 raise CorruptMessageError("a header without a key")
             at += size
             if at > self._safe:
-                data, at = self._move_window(at), 0
+                data, at = self._move_read_window(at), 0
             size, at = _read_varint(data, at) if (byte := data[at]) & 0x81 else (byte >> 1, at + 1)
             if size > 0:
                 at += size
@@ -174,7 +174,7 @@ def _read_varint(data: bytes, at: i64) -> tuple[i64, i64]:
 
 
 def _read_varlong(data: bytes, at: i64) -> tuple[int, i64]:
-    """``varints.get_varint`` for ``bytes`` alone, which compiled code reads directly."""
+    """``varints.read_zigzag_varint`` for ``bytes`` alone, which compiled code reads directly."""
     byte = data[at]
     value, shift = byte & 127, 7
     while byte > 127:

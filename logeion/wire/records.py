@@ -30,7 +30,7 @@ from .batch import (
 from .compression import compress, decompress
 from .errors import CorruptMessageError, DecompressionError, OversizedError
 from .record_decoder import decode
-from .varints import put_varint
+from .varints import append_zigzag_varint
 
 # The number of records after which other threads get a turn. Compiled code holds the GIL.
 _RECORDS_AT_ONCE = 2000
@@ -59,7 +59,7 @@ Form = tuple[Any, str | None, int]
 RAW: Form = (Record, None, 0)
 
 
-def use_decoder(compiled: Callable[..., tuple[list[Any], int, int]]) -> None:
+def install_compiled_decoder(compiled: Callable[..., tuple[list[Any], int, int]]) -> None:
     """Replaces ``record_decoder.decode`` by its compiled build, in a process that is otherwise plain."""
     global _decode
     _decode = compiled
@@ -111,7 +111,7 @@ def decompress_batch_body(batch: memoryview, header: BatchHeader, max_bytes: int
     body = batch[HEADER_SIZE : header.size]
     if header.attributes & CODEC_MASK:
         try:
-            body = decompress(header.codec, body, max_bytes)
+            body = decompress(header.compression_codec, body, max_bytes)
         except DecompressionError as cause:
             raise CorruptMessageError(f"batch at offset {header.base_offset}: {cause}") from cause
     # The smallest record has seven bytes: an impossible count is refused before any record is made.
@@ -207,19 +207,19 @@ def _encode_records(records: Sequence[Record], base_offset: int, base_timestamp:
     for record in records:
         part.clear()
         part.append(0)
-        put_varint(part, record.timestamp - base_timestamp)
-        put_varint(part, record.offset - base_offset)
+        append_zigzag_varint(part, record.timestamp - base_timestamp)
+        append_zigzag_varint(part, record.offset - base_offset)
         _put_length_prefixed(part, record.key)
         _put_length_prefixed(part, record.value)
         headers = record.headers
         if headers:
-            put_varint(part, len(headers))
+            append_zigzag_varint(part, len(headers))
             for name, content in headers:
                 _put_length_prefixed(part, name.encode("utf-8", "surrogateescape"))
                 _put_length_prefixed(part, content)
         else:
             part.append(0)
-        put_varint(body, len(part))
+        append_zigzag_varint(body, len(part))
         body += part
     return body
 
@@ -232,5 +232,5 @@ def _put_length_prefixed(out: bytearray, value: bytes | None) -> None:
     if size < 64:
         out.append(size << 1)
     else:
-        put_varint(out, size)
+        append_zigzag_varint(out, size)
     out += value

@@ -35,7 +35,7 @@ def malformed_error(what: str) -> SaslAuthenticationFailedError:
     return SaslAuthenticationFailedError(f"{what} is malformed")
 
 
-def match_message(pattern: str, message: bytes, what: str) -> re.Match[str]:
+def match_message_or_raise(pattern: str, message: bytes, what: str) -> re.Match[str]:
     """Match a whole message, which must be UTF-8."""
     try:
         found = re.fullmatch(pattern, message.decode())
@@ -69,7 +69,7 @@ def plain_client_exchange(user: str, password: str) -> Conversation:
 
 def parse_plain_message(message: bytes) -> tuple[str, str]:
     """The user and the password of a PLAIN message."""
-    acts_as, user, password = match_message(
+    acts_as, user, password = match_message_or_raise(
         r"([^\x00]*+)\x00([^\x00]++)\x00([^\x00]++)", message, "the PLAIN message"
     ).groups()
     check_authorization_id(acts_as, user)
@@ -93,7 +93,7 @@ def bearer_client_exchange(token: str, extensions: Mapping[str, str] | None = No
 
 def parse_bearer_message(message: bytes) -> tuple[str, str]:
     """The token and the authorization id (or "") of a client's first OAUTHBEARER message. Extensions are ignored."""
-    found = match_message(_BEARER_MESSAGE, message, "the OAUTHBEARER message")
+    found = match_message_or_raise(_BEARER_MESSAGE, message, "the OAUTHBEARER message")
     values = [pair.removeprefix("auth=") for pair in found["pairs"].split("\x01") if pair.startswith("auth=")]
     token = re.fullmatch(_BEARER, values[0]) if len(values) == 1 else None
     if token is None:

@@ -19,7 +19,7 @@ from .sasl import (
     Conversation,
     check_authorization_id,
     escape_username,
-    match_message,
+    match_message_or_raise,
     unescape_username,
 )
 
@@ -69,7 +69,9 @@ def scram_client_exchange(mechanism: str, user: str, password: str, nonce: str) 
     """The client's side. ``nonce`` is fresh, random and printable, without a comma: ``secrets.token_urlsafe()``."""
     digest = HASHES[mechanism]
     first = f"n={escape_username(user)},r={nonce}"
-    challenge = match_message(_SERVER_FIRST, (yield f"n,,{first}".encode()), "the broker's first SCRAM message")
+    challenge = match_message_or_raise(
+        _SERVER_FIRST, (yield f"n,,{first}".encode()), "the broker's first SCRAM message"
+    )
     salt, iterations = base64.b64decode(challenge["salt"]), int(challenge["iterations"])
     if not challenge["nonce"].startswith(nonce) or challenge["nonce"] == nonce:
         raise SaslAuthenticationFailedError("the broker's SCRAM nonce does not continue the client's nonce")
@@ -79,11 +81,11 @@ def scram_client_exchange(mechanism: str, user: str, password: str, nonce: str) 
         )
     salted = salted_password(mechanism, password, salt, iterations)
     keys = derive_credential(mechanism, salted, salt, iterations)
-    final = f"c={_base64(b'n,,')},r={challenge['nonce']}"
+    final = f"c={_encode_base64(b'n,,')},r={challenge['nonce']}"
     signed = f"{first},{challenge[0]},{final}".encode()
     proof = _xor(_client_key(digest, salted), hmac.digest(keys.stored_key, signed, digest))
-    last = match_message(
-        _SERVER_FINAL, (yield f"{final},p={_base64(proof)}".encode()), "the broker's last SCRAM message"
+    last = match_message_or_raise(
+        _SERVER_FINAL, (yield f"{final},p={_encode_base64(proof)}".encode()), "the broker's last SCRAM message"
     )
     if last["error"]:
         raise SaslAuthenticationFailedError(f"the broker refused the credentials: {last['error']}")
@@ -96,18 +98,18 @@ class ScramServer:
 
     def __init__(self, mechanism: str, first: bytes, nonce: str) -> None:
         self._digest = HASHES[mechanism]
-        self._first = match_message(_CLIENT_FIRST, first, "the client's first SCRAM message")
+        self._first = match_message_or_raise(_CLIENT_FIRST, first, "the client's first SCRAM message")
         self._nonce = self._first["nonce"] + nonce
         self.user: str = unescape_username(self._first["user"])
         check_authorization_id(unescape_username(self._first["acts_as"] or ""), self.user)
 
     def build_challenge(self, salt: bytes, iterations: int) -> bytes:
         """The broker's first message."""
-        return f"r={self._nonce},s={_base64(salt)},i={iterations}".encode()
+        return f"r={self._nonce},s={_encode_base64(salt)},i={iterations}".encode()
 
     def verify_client_proof(self, message: bytes, keys: Credential) -> bytes:
         """Check the client's proof, and return the broker's last message."""
-        final = match_message(_CLIENT_FINAL, message, "the client's last SCRAM message")
+        final = match_message_or_raise(_CLIENT_FINAL, message, "the client's last SCRAM message")
         if base64.b64decode(final["header"]) != self._first["header"].encode():
             raise SaslAuthenticationFailedError("the client's two SCRAM messages have different headers")
         # librdkafka before 2.6.1 writes its own nonce twice. The proof covers the broker's fresh nonce in both forms.
@@ -120,7 +122,7 @@ class ScramServer:
             hashlib.new(self._digest, _xor(proof, signature)).digest(), keys.stored_key
         ):
             raise SaslAuthenticationFailedError("the user is unknown or the password is wrong")
-        return f"v={_base64(hmac.digest(keys.server_key, signed, self._digest))}".encode()
+        return f"v={_encode_base64(hmac.digest(keys.server_key, signed, self._digest))}".encode()
 
 
 def _client_key(digest: str, salted: bytes) -> bytes:
@@ -131,5 +133,5 @@ def _xor(first: bytes, other: bytes) -> bytes:
     return bytes(a ^ b for a, b in zip(first, other, strict=True))
 
 
-def _base64(data: bytes) -> str:
+def _encode_base64(data: bytes) -> str:
     return base64.b64encode(data).decode()

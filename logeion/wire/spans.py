@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from .batch import HEADER_SIZE, BatchHeader, pack_batch, read_header
 from .record_walk import PAGE_ITEMS, RecordWalk
-from .varints import put_varint
+from .varints import append_zigzag_varint
 
 Span = tuple[int, int, memoryview | None, bool, int, int]
 """One record: offset delta, timestamp, key, whether the value is null, where the key's length stands, the end."""
@@ -26,19 +26,19 @@ def iter_record_pages(body: memoryview, header: BatchHeader) -> Iterator[list[Sp
 
 def write_record_prefix(out: bytearray, timestamp_delta: int, offset_delta: int, rest: int) -> None:
     """Append the start of a record. The ``rest`` bytes from the key's length on must follow."""
-    put_varint(out, 1 + _measure_varint(timestamp_delta) + _measure_varint(offset_delta) + rest)
+    append_zigzag_varint(out, 1 + _varint_size(timestamp_delta) + _varint_size(offset_delta) + rest)
     out.append(0)
-    put_varint(out, timestamp_delta)
-    put_varint(out, offset_delta)
+    append_zigzag_varint(out, timestamp_delta)
+    append_zigzag_varint(out, offset_delta)
 
 
-def _measure_varint(value: int) -> int:
+def _varint_size(value: int) -> int:
     return (value if value >= 0 else ~value).bit_length() // 7 + 1
 
 
 def split_batch_by_page(batch: memoryview, header: BatchHeader) -> Iterator[tuple[memoryview, BatchHeader]]:
     """An uncompressed batch as batches of one page each; any other batch as it is. The records keep their offsets."""
-    if header.codec or header.count <= PAGE_ITEMS:
+    if header.compression_codec or header.count <= PAGE_ITEMS:
         yield batch, header
         return
     body, begin = batch[HEADER_SIZE : header.size], 0

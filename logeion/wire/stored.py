@@ -19,7 +19,7 @@ ELEMENTS_MAX = 16_000_000
 _encoder, _decoder = cache(compile_encoder), cache(compile_decoder)
 
 
-def encode_stored(body: Struct, version: int, flexible: bool) -> bytes:
+def encode_internal_topic_struct(body: Struct, version: int, flexible: bool) -> bytes:
     """The fields of ``body`` in this version. The caller puts the type or version in front. Raises ``EncodeError``."""
     try:
         return bytes(_encoder(type(body), version, flexible)(body, bytearray(), []))
@@ -27,7 +27,9 @@ def encode_stored(body: Struct, version: int, flexible: bool) -> bytes:
         raise EncodeError(f"{type(body).__name__}: {cause}") from cause
 
 
-def decode_stored(kind: type[Body], data: bytes | memoryview, version: int, flexible: bool, at: int = 0) -> Body:
+def decode_internal_topic_struct(
+    kind: type[Body], data: bytes | memoryview, version: int, flexible: bool, at: int = 0
+) -> Body:
     """The struct that begins at byte ``at``. Bytes after it are ignored, as in Kafka. Raises ``WireError``."""
     try:
         body, _ = _decoder(kind, version, flexible, ELEMENTS_MAX)(memoryview(data), at, len(data))

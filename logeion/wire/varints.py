@@ -29,7 +29,7 @@ def encode_uvarint(value: int) -> bytes:
     return bytes(out)
 
 
-def read_uvarint(data: memoryview, first: int, at: int) -> tuple[int, int]:
+def read_multibyte_uvarint(data: memoryview, first: int, at: int) -> tuple[int, int]:
     """The varint whose first byte, above 127, was already read; returns (value, position after it).
 
     Raises MalformedError for a value above 2^31-1: no length and no tag is larger.
@@ -49,10 +49,10 @@ def read_uvarint(data: memoryview, first: int, at: int) -> tuple[int, int]:
     return value, at
 
 
-def skip_tags(data: memoryview, count: int, at: int, end: int) -> int:
+def skip_tagged_fields(data: memoryview, count: int, at: int, end: int) -> int:
     """The position after ``count`` tagged fields that the schema does not have (KIP-482: they are skipped)."""
     if count > 127:
-        count, at = read_uvarint(data, count, at)
+        count, at = read_multibyte_uvarint(data, count, at)
     if 2 * count > end - at:
         raise TruncatedError(f"{count} tagged fields announced at byte {at}, {end - at} bytes left")
     if count > TAGS_MAX:
@@ -61,18 +61,18 @@ def skip_tags(data: memoryview, count: int, at: int, end: int) -> int:
         tag = data[at]
         at += 1
         if tag > 127:
-            tag, at = read_uvarint(data, tag, at)
+            tag, at = read_multibyte_uvarint(data, tag, at)
         size = data[at]
         at += 1
         if size > 127:
-            size, at = read_uvarint(data, size, at)
+            size, at = read_multibyte_uvarint(data, size, at)
         if size > end - at:
             raise TruncatedError(f"tagged field {tag} of {size} bytes at byte {at}, {end - at} bytes left")
         at += size
     return at
 
 
-def put_varint(out: bytearray, value: int) -> None:
+def append_zigzag_varint(out: bytearray, value: int) -> None:
     """Append a zigzag varint: 0, -1, 1, -2 … become 0, 1, 2, 3 …"""
     value = value << 1 if value >= 0 else (-value << 1) - 1
     while value > 127:
@@ -81,7 +81,7 @@ def put_varint(out: bytearray, value: int) -> None:
     out.append(value)
 
 
-def get_varint(data: bytes | bytearray | memoryview, at: int) -> tuple[int, int]:
+def read_zigzag_varint(data: bytes | bytearray | memoryview, at: int) -> tuple[int, int]:
     """The zigzag varint at this position and the position after it; at most ten bytes."""
     byte = data[at]
     at += 1

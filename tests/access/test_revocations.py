@@ -9,7 +9,7 @@ import pytest
 
 import logeion
 from logeion import Acl
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.loading import load_config
 from logeion.actors.tree.secured import security_warnings
 from logeion.client.acls import guess_principal
 from tests.cli.test_usage import run
@@ -98,7 +98,7 @@ def test_the_log_says_who_changed_which_acl_and_user(node, admin):
 @pytest.mark.parametrize("missing", [[], ["sasl.issuer"], ["sasl.audience"]])
 def test_oauth_without_an_issuer_or_an_audience_gets_a_warning(missing):
     flags = {"sasl.jwks_file": "keys", "sasl.issuer": "acme", "sasl.audience": ["logeion"]} | dict.fromkeys(missing)
-    assert [text.split()[0] for text in security_warnings(load(flags=flags).config)] == missing
+    assert [text.split()[0] for text in security_warnings(load_config(flags=flags).config)] == missing
 
 
 @pytest.mark.second_tier

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from logeion.actors.gateway.access.guards import open_to_all
+from logeion.actors.gateway.access.guards import handle_without_authorization
 from logeion.actors.gateway.dispatch import ApiRow, build_api_table, handlers_by_api_key
 from logeion.wire.apis import APIS
 from tests.access.table import RECORD, administration, table
@@ -29,7 +29,7 @@ def test_every_api_has_a_rule_and_a_row_in_the_table() -> None:
 
 def test_an_api_without_a_rule_is_not_served() -> None:
     rows = ROWS | {name: ApiRow(ROWS[name].handler) for name in ("DeleteTopics", "Produce")}
-    rows["Fetch"] = ApiRow(ROWS["Fetch"].handler, open_to_all)  # no rule can stand before this handler
+    rows["Fetch"] = ApiRow(ROWS["Fetch"].handler, handle_without_authorization)  # no rule can stand before this handler
     assert handlers_by_api_key(OPEN, rows).keys() - handlers_by_api_key(GUARDED, rows).keys() == {0, 1, 20}
 
 

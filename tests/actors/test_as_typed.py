@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.settings.loading import all_setting_keys, load
+from logeion.actors.settings.loading import all_setting_keys, load_config
 from logeion.errors import ConfigError
 from logeion.spelling import parse_key_value_pairs
 from tests.harness.in_process import run
@@ -25,7 +25,7 @@ def read(request, tmp_path, monkeypatch):
     def value(name, text):
         (file := tmp_path / "node.toml").write_text(f"{name} = {json.dumps(text)}")
         layers = {"file": [file], "environment": [None, {variable(name): text}], "flag": [None, {}, {name: text}]}
-        return attrgetter(name)(load(*layers[request.param]).config)
+        return attrgetter(name)(load_config(*layers[request.param]).config)
 
     return value
 
@@ -84,7 +84,7 @@ def test_tomls_own_types_and_further_listeners_are_read(tmp_path, monkeypatch):
         '[topics.configs]\nmin.insync.replicas = 2\n"cleanup.policy" = ["compact", "delete"]\npreallocate = true\n'
         '[[listeners.more]]\nname = "out"\nadvertise = "OUT://a:1"\ncert_file = "~/a.pem"\n'
     )
-    config = load(tmp_path / "node.toml", {variable("sasl.audience"): '["a,b"]'}).config
+    config = load_config(tmp_path / "node.toml", {variable("sasl.audience"): '["a,b"]'}).config
     assert (config.acls.super_users, config.sasl.audience) == (["User:Doe, Jo", "User:a", "User:b"], ["a,b"])
     assert (config.listeners.more[0].advertise, config.listeners.more[0].cert_file) == ("a:1", f"{tmp_path}/a.pem")
     shown = run("config", "show", "--config=~/node.toml")
@@ -102,6 +102,6 @@ def test_any_table_of_lists_is_read_back(values, form):
 @given(st.sampled_from(all_setting_keys()), st.text('a1:/,;=[]"~@ \\'))
 def test_any_text_is_read_or_refused(key, text):
     try:
-        load(None, {variable(".".join(key)): text})
+        load_config(None, {variable(".".join(key)): text})
     except ConfigError as error:
         assert key[0] in str(error).lower()

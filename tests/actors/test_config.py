@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from logeion.actors.settings.addresses import format_address, parse_address
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.loading import all_setting_keys, load
+from logeion.actors.settings.loading import all_setting_keys, load_config
 from logeion.cli.main import cli as root
 from logeion.errors import ConfigError
 
@@ -24,7 +24,7 @@ def write(tmp_path: Path, text: str) -> Path:
 def test_flags_win_over_the_environment_that_over_the_file_that_over_the_default(tmp_path: Path) -> None:
     file = write(tmp_path, '[listeners]\nport = 1\nadvertise = "a"\n[http]\nport = 2\n[topics]\npartitions = 3\n')
     environment = {"LOGEION_LISTENERS__PORT": "11", "LOGEION_HTTP__PORT": "12", "HOME": "/"}
-    loaded = load(file, environment, {"listeners.port": 21, "http.port": None})
+    loaded = load_config(file, environment, {"listeners.port": 21, "http.port": None})
     config = loaded.config
     assert (config.listeners.port, config.http.port, config.topics.partitions, config.node.id) == (21, 12, 3, 1)
     assert loaded.origins["listeners.port"] == "flag"
@@ -34,15 +34,17 @@ def test_flags_win_over_the_environment_that_over_the_file_that_over_the_default
 
 
 def test_the_number_of_spares_of_earlier_releases_is_accepted(tmp_path: Path) -> None:
-    assert load(write(tmp_path, "[node]\nspares = 2\n")).config.node.spares == 2
+    assert load_config(write(tmp_path, "[node]\nspares = 2\n")).config.node.spares == 2
 
 
 def test_every_setting_has_an_origin() -> None:
-    assert load().origins == {f"{section}.{key}": "default" for section, key in all_setting_keys()}
+    assert load_config().origins == {f"{section}.{key}": "default" for section, key in all_setting_keys()}
 
 
 def test_settings_travel_as_bytes() -> None:
-    config = load(None, {"LOGEION_TOPICS__CONFIGS": "retention.ms=5,segment.ms=7", "LOGEION_NODE__RACK": "r1"}).config
+    config = load_config(
+        None, {"LOGEION_TOPICS__CONFIGS": "retention.ms=5,segment.ms=7", "LOGEION_NODE__RACK": "r1"}
+    ).config
     assert config.topics.configs == {"retention.ms": "5", "segment.ms": "7"}
     assert Config.decode(config.encode()) == config
 
@@ -76,21 +78,21 @@ def test_settings_travel_as_bytes() -> None:
 )
 def test_a_wrong_file_is_refused_with_its_name_and_the_setting(tmp_path: Path, text: str, words: list[str]) -> None:
     with pytest.raises(ConfigError) as refused:
-        load(write(tmp_path, text))
+        load_config(write(tmp_path, text))
     for word in words:
         assert word in str(refused.value)
 
 
 def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"nowhere\.toml"):
-        load(tmp_path / "nowhere.toml")
+        load_config(tmp_path / "nowhere.toml")
 
 
 def test_a_file_that_is_not_text_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "node.toml"
     file.write_bytes(b"\xff\xfe\x00")
     with pytest.raises(ConfigError, match=r"node\.toml"):
-        load(file)
+        load_config(file)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
@@ -100,7 +102,7 @@ def test_a_file_is_read_as_editors_save_it(tmp_path: Path, encoding: str, end: s
     text = '[node]\nid = 7\nrack = "ä"\n'.replace("\n", end)
     mark = {"utf-16-le": b"\xff\xfe", "utf-16-be": b"\xfe\xff"}.get(encoding, b"")
     file.write_bytes(mark + text.encode(encoding))
-    config = load(file).config
+    config = load_config(file).config
     assert (config.node.id, config.node.rack) == (7, "ä")
 
 
@@ -108,14 +110,14 @@ def test_another_encoding_is_named_with_its_line(tmp_path: Path) -> None:
     file = tmp_path / "node.toml"
     file.write_bytes('[node]\r\nrack = "ä"\r\n'.encode("cp1252"))
     with pytest.raises(ConfigError, match=r"node\.toml: line 2 is not UTF-8: save the file as UTF-8"):
-        load(file)
+        load_config(file)
 
 
 @pytest.mark.parametrize("flags", [{"node.data_dir": "d\udce4t"}, {"listeners.bind": ["\udce4"]}])
 def test_a_name_that_is_not_utf_8_is_refused(flags: dict[str, object]) -> None:
     """Linux takes any bytes for a name; messages and logs do not."""
     with pytest.raises(ConfigError, match=rf"{next(iter(flags))} is .*\\udce4.*not UTF-8"):
-        load(None, {}, flags)
+        load_config(None, {}, flags)
 
 
 @pytest.mark.parametrize(
@@ -130,7 +132,7 @@ def test_a_name_that_is_not_utf_8_is_refused(flags: dict[str, object]) -> None:
 )
 def test_a_setting_with_other_underscores_is_refused_with_the_right_name(name: str, right: str) -> None:
     with pytest.raises(ConfigError, match=rf"environment {name}: .* is {right};"):
-        load(None, {name: "1"})
+        load_config(None, {name: "1"})
 
 
 def test_no_two_settings_differ_by_underscores_only() -> None:
@@ -149,7 +151,7 @@ def test_no_two_settings_differ_by_underscores_only() -> None:
 )
 def test_a_wrong_variable_is_refused_with_its_name(name: str, value: str) -> None:
     with pytest.raises(ConfigError, match=name):
-        load(None, {name: value})
+        load_config(None, {name: value})
 
 
 def test_variables_that_are_no_settings_are_left_alone() -> None:
@@ -157,12 +159,12 @@ def test_variables_that_are_no_settings_are_left_alone() -> None:
     # What Kubernetes sets in every container beside services of these names.
     others |= {"LOGEION_PORT": "tcp://10.0.0.1:9092", "LOGEION_HTTP_PORT": "tcp://10.0.0.1:9644"}
     others |= {"LOGEION_SERVICE_HOST": "10.0.0.1", "LOGEION_HTTP_PORT_9644_TCP_ADDR": "10.0.0.1"}
-    assert load(None, others).config == Config()
+    assert load_config(None, others).config == Config()
 
 
 def test_variables_have_lists_and_booleans() -> None:
     environment = {"LOGEION_LISTENERS__BIND": "0.0.0.0, ::", "LOGEION_TOPICS__AUTO_CREATE": "false"}
-    config = load(None, environment).config
+    config = load_config(None, environment).config
     assert config.listeners.bind == ["0.0.0.0", "::"]
     assert config.topics.auto_create is False
 
@@ -183,15 +185,15 @@ def test_what_is_no_address_is_refused(text: str) -> None:
 
 
 def test_voters_are_ids_with_addresses() -> None:
-    config = load(None, {"LOGEION_CLUSTER__VOTERS": "1@10.0.0.1:9645, 7@[fd00::7]:1,2@name:2"}).config
-    assert config.voters() == {1: ("10.0.0.1", 9645), 7: ("fd00::7", 1), 2: ("name", 2)}
-    assert Config().voters() == {}
+    config = load_config(None, {"LOGEION_CLUSTER__VOTERS": "1@10.0.0.1:9645, 7@[fd00::7]:1,2@name:2"}).config
+    assert config.voter_addresses() == {1: ("10.0.0.1", 9645), 7: ("fd00::7", 1), 2: ("name", 2)}
+    assert Config().voter_addresses() == {}
 
 
 def test_the_cluster_address_is_advertised_or_listed_or_bound() -> None:
     def address(node: int, **more: str) -> tuple[str, int]:
         environment = {f"LOGEION_CLUSTER__{name.upper()}": text for name, text in more.items()}
-        return load(None, environment, {"node.id": node}).config.cluster_address()
+        return load_config(None, environment, {"node.id": node}).config.cluster_address()
 
     voters = "1@one:5,2@two:6,3@three:7"
     assert address(2, voters=voters, bind="0.0.0.0") == ("two", 6)
@@ -203,17 +205,19 @@ def test_the_cluster_address_is_advertised_or_listed_or_bound() -> None:
 
 def test_a_voter_has_the_cluster_port_that_the_voters_say(tmp_path: Path) -> None:
     file = write(tmp_path, '[cluster]\nvoters = ["1@one:5", "2@two:6"]\n')
-    loaded = load(file, None, {"node.id": 2})
+    loaded = load_config(file, None, {"node.id": 2})
     assert (loaded.config.cluster.port, loaded.origins["cluster.port"]) == (6, f"file {file}")
-    assert load(file, {"LOGEION_CLUSTER__PORT": "7"}, {"node.id": 2}).config.cluster.port == 7
-    assert load(file, None, {"node.id": 3}).config.cluster.port == Config().cluster.port
+    assert load_config(file, {"LOGEION_CLUSTER__PORT": "7"}, {"node.id": 2}).config.cluster.port == 7
+    assert load_config(file, None, {"node.id": 3}).config.cluster.port == Config().cluster.port
 
 
 def test_a_command_has_defaults_of_its_own() -> None:
     mine = {"groups.offsets_partitions": 8}
-    loaded = load(None, {}, {}, mine)
+    loaded = load_config(None, {}, {}, mine)
     assert (loaded.config.groups.offsets_partitions, loaded.origins["groups.offsets_partitions"]) == (8, "default")
-    assert load(None, {"LOGEION_GROUPS__OFFSETS_PARTITIONS": "3"}, {}, mine).config.groups.offsets_partitions == 3
+    assert (
+        load_config(None, {"LOGEION_GROUPS__OFFSETS_PARTITIONS": "3"}, {}, mine).config.groups.offsets_partitions == 3
+    )
 
 
 def test_config_show_tells_values_and_origins(tmp_path: Path) -> None:

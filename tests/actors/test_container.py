@@ -20,7 +20,7 @@ from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
 from logeion.actors.storage import identity
 from logeion.actors.tree import command, image_directory, image_settings, options
-from logeion.actors.tree.image_settings import mark_directory
+from logeion.actors.tree.image_settings import mark_directory_for_kafka_vars
 from logeion.actors.tree.secured import security_warnings
 from logeion.cli.node.up import up
 from logeion.console import probe
@@ -61,7 +61,7 @@ def start(volume, monkeypatch):
 
 def places(loaded):
     config = loaded.config
-    return config.node.data_dir, config.listeners.bind, advertised_host_port(config.listeners.all()[0])
+    return config.node.data_dir, config.listeners.bind, advertised_host_port(config.listeners.all_listeners()[0])
 
 
 @pytest.mark.parametrize("words", [OWN, ["--registry-port", "8081"]])
@@ -156,7 +156,7 @@ def test_the_health_check_finds_the_node_that_has_stayed_in_the_images_volume(vo
     (volume / "run").mkdir()
     probe.write_address_file(volume, "http://127.0.0.1:1")
     monkeypatch.setenv("LOGEION_NODE__DATA_DIR", str(volume / "empty"))
-    monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
+    monkeypatch.setattr(probe.http_client, "send_http_request", lambda *arguments, tls: SimpleNamespace(status=200))
     assert probe.why_not_ready(str(volume)) == ""
 
 
@@ -164,7 +164,7 @@ def test_the_health_check_finds_the_node_in_kafkas_volume(volume, tmp_path, monk
     (tmp_path / "logeion/run").mkdir(parents=True)
     probe.write_address_file(tmp_path / "logeion", "http://127.0.0.1:1")
     monkeypatch.setenv("KAFKA_LOG_DIRS", str(tmp_path))
-    monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
+    monkeypatch.setattr(probe.http_client, "send_http_request", lambda *arguments, tls: SimpleNamespace(status=200))
     assert probe.why_not_ready(str(volume)) == ""
 
 
@@ -196,7 +196,10 @@ INSIDE, OUTSIDE, DEFAULT = "0.0.0.0 19092 kafka:19092", "127.0.0.1 9092 localhos
 
 
 def list_listeners(loaded):
-    return [f"{','.join(each.bind)} {each.port} {each.advertise}".strip() for each in loaded.config.listeners.all()]
+    return [
+        f"{','.join(each.bind)} {each.port} {each.advertise}".strip()
+        for each in loaded.config.listeners.all_listeners()
+    ]
 
 
 @pytest.mark.parametrize(
@@ -272,7 +275,7 @@ def test_each_valid_topic_default_applies_below_our_own(start):
 def test_a_directory_of_an_earlier_release_stays_and_ignores_kafkas_variables_until_it_is_marked(start, volume):
     (volume / identity.NAME).write_text(OURS)
     assert start(OWN, writable=True, mounts=["/bitnami"], **SERVICE).config == start(OWN).config
-    mark_directory(volume)
+    mark_directory_for_kafka_vars(volume)
     assert start(OWN, **SERVICE).config.topics.configs == {"retention.ms": "7200000"}
 
 
@@ -310,7 +313,10 @@ def test_a_taken_port_of_kafkas_gets_a_warning_at_the_start_but_not_beside_the_r
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         monkeypatch.setenv("KAFKA_LISTENERS", f"IN://127.0.0.1:{port}")
-        loaded, shown = start(OWN), image_settings.load_with_image(None, os.environ, {}, {}, image_command=True)
+        loaded, shown = (
+            start(OWN),
+            image_settings.load_config_with_image_layers(None, os.environ, {}, {}, image_command=True),
+        )
     assert list_listeners(loaded) == [DEFAULT] and f"cannot listen on 127.0.0.1:{port}" in loaded.warnings[0]
     assert shown.config.listeners.port == port
 

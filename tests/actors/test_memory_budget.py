@@ -15,15 +15,18 @@ from logeion.actors.settings.sections import LimitsSection, NodeSection
 def test_the_budget_is_the_setting_or_the_limit_or_the_machine(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
     monkeypatch.setattr(host, "cpu_and_memory_limits", lambda: (2, limit))
     expected = limit if limit == 600 * MIB else psutil.virtual_memory().total
-    assert Config().with_memory(3).memory_budget().total == expected // 3
-    assert Config(node=NodeSection(memory_bytes=2**33)).with_memory(3).memory_budget().total == 2**33
+    assert Config().with_memory_budget(3).memory_budget().total == expected // 3
+    assert Config(node=NodeSection(memory_bytes=2**33)).with_memory_budget(3).memory_budget().total == 2**33
 
 
 @pytest.mark.parametrize(("mib", "gateways", "workers"), [(256, 1, 1), (512, 1, 2), (4096, 4, 16)])
 def test_all_shares_take_less_than_half(mib: int, gateways: int, workers: int) -> None:
     budget = MemoryBudget(mib * MIB, gateways)
     gateway = (
-        budget.request_bytes + budget.loaded_fetch_bytes + budget.tail_cache_bytes + budget.free_buffer_bytes(workers)
+        budget.max_in_flight_request_bytes
+        + budget.loaded_fetch_bytes
+        + budget.tail_cache_bytes
+        + budget.free_buffer_bytes(workers)
     )
     worker = budget.compaction_map_bytes(workers) + budget.free_buffer_bytes(workers)
     assert gateways * gateway + workers * worker < budget.total / 2
@@ -32,7 +35,7 @@ def test_all_shares_take_less_than_half(mib: int, gateways: int, workers: int) -
 def test_the_ceilings_are_reached_at_four_gib_for_each_gateway() -> None:
     budget = MemoryBudget(8192 * MIB, 2)
     shares = (
-        budget.request_bytes,
+        budget.max_in_flight_request_bytes,
         budget.connection_request_bytes,
         budget.fetch_response_bytes,
         budget.tail_cache_bytes,
@@ -46,4 +49,4 @@ def test_the_operators_limit_of_a_connection_wins() -> None:
         budget = Config(
             node=NodeSection(memory_bytes=256 * MIB), limits=LimitsSection(in_flight_bytes=mib * MIB)
         ).memory_budget()
-        assert (budget.connection_request_bytes, budget.request_bytes) == (mib * MIB, requests * MIB)
+        assert (budget.connection_request_bytes, budget.max_in_flight_request_bytes) == (mib * MIB, requests * MIB)

@@ -82,10 +82,10 @@ def test_a_snapshot_and_the_records_after_it_are_as_good_as_all_records(history:
 
     def shown(image: md.MetadataImage) -> object:
         topics = {
-            topic.topic_id: (topic.name, topic.internal, topic.partitions, image.topic_configs(topic.name))
+            topic.topic_id: (topic.name, topic.internal, topic.partitions, image.effective_topic_configs(topic.name))
             for topic in image.topics.values()
         }
-        placed = {node: sorted(key(state) for state in image.partitions_of(node)) for node in range(4)}
+        placed = {node: sorted(key(state) for state in image.partitions_on_node(node)) for node in range(4)}
         assert placed == {
             node: sorted(key(state) for state in image.partitions() if node in state.replicas) for node in range(4)
         }
@@ -104,7 +104,7 @@ def test_a_deleted_topic_s_name_is_free_and_its_configs_are_gone() -> None:
     image.apply(md.TopicDeleted(topic_id="1" * 32))
     assert image.topic("a") is None and image.topic_by_id("1" * 32) is None
     image.apply(md.TopicCreated(topic_id="2" * 32, name="a"))
-    assert image.topic_configs("a") == {}
+    assert image.effective_topic_configs("a") == {}
 
 
 def test_whatever_changes_a_topic_changes_its_version() -> None:
@@ -145,7 +145,7 @@ def test_what_is_wrong_with_partitions_is_found() -> None:
     image.apply(md.ConfigChanged(resource="topic", name="a", key="min.insync.replicas", value="1"))
     assert numbers(image.under_min_isr_partitions()) == [3]
     assert image.min_isr("a") == 1 and not image.allows_unclean_election("a")
-    assert image.topic_config("a", "retention.ms") == "604800000"
+    assert image.topic_config_value("a", "retention.ms") == "604800000"
 
 
 def test_a_snapshot_leads_back_if_it_is_older_or_of_another_cluster() -> None:
@@ -185,4 +185,4 @@ def test_partitions_on_the_same_nodes_share_their_lists() -> None:
     assert [first, second] == states
     assert first.replicas is second.replicas and first.elr is second.removing
     assert first.isr == [1] and second.isr == [2, 1]
-    assert image.topic_configs("t1") is image.topic_configs("t2")
+    assert image.effective_topic_configs("t1") is image.effective_topic_configs("t2")

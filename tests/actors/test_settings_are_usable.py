@@ -9,11 +9,16 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller import elections
 from logeion.actors.controller.entries import pack_records, unpack_records
-from logeion.actors.gateway.admin.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
+from logeion.actors.gateway.admin.config_rows import (
+    client_metrics_rows,
+    group_config_rows,
+    log_level_rows,
+    topic_config_rows,
+)
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.machine import throttles
 from logeion.actors.settings import log_levels
-from logeion.actors.settings.group_settings import settings_for
+from logeion.actors.settings.group_settings import effective_group_settings
 from logeion.actors.settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.config import LogConfig
@@ -55,17 +60,17 @@ def test_what_is_accepted_can_be_read_by_all_who_work_with_it(resource: str) -> 
 
 def check(image: MetadataImage, topic_id: str) -> None:
     """Do what the processes of this node do with its settings."""
-    LogConfig.from_topic(image.topic_configs("t"))
+    LogConfig.from_topic(image.effective_topic_configs("t"))
     elections.election_rules(image, topic_id)
     topic = image.topics[topic_id]
     throttles.replica_throttle_rate(
         image, topic, topic.partitions[0], image.node or 0, throttles.count_throttled_replicas(image)
     )
-    settings_for(GroupsSection(), image.configs_of(GROUP, "g"))
+    effective_group_settings(GroupsSection(), image.config_overrides(GROUP, "g"))
     for key in ("max.connections", "max.connections.per.ip"):
-        assert int(image.broker_config(key) or 1) > 0
-    for level in log_levels.effective_levels("info", image.configs_of(LOGGER, str(image.node))).values():
+        assert int(image.dynamic_broker_config(key) or 1) > 0
+    for level in log_levels.effective_levels("info", image.config_overrides(LOGGER, str(image.node))).values():
         assert level in log_levels.LEVELS
-    rows = topic_rows(image, image.configs_of(TOPIC, "t")) + group_rows(image, "g", GroupsSection())
-    rows += client_metrics_rows(image, "all") + logger_rows(image, "info")
+    rows = topic_config_rows(image, image.config_overrides(TOPIC, "t")) + group_config_rows(image, "g", GroupsSection())
+    rows += client_metrics_rows(image, "all") + log_level_rows(image, "info")
     assert all(isinstance(row.layers[0].value, str) for row in rows)

@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 
 from logeion.actors.gateway.port.tokens import _make_tls_context
 from logeion.actors.lanes import lookups, pem, watched
-from logeion.actors.lanes.bind import local_address
-from logeion.actors.lanes.tls import cluster_context, find_certificate_problems, listener_context
+from logeion.actors.lanes.bind import resolve_bind_address
+from logeion.actors.lanes.tls import cluster_ssl_context, find_certificate_problems, listener_ssl_context
 from logeion.actors.settings.addresses import is_wildcard_host
 from logeion.actors.tree.secured import security_warnings
-from logeion.addresses import canonical_host, is_host, is_loopback
+from logeion.addresses import canonical_host, is_loopback, is_valid_host
 from logeion.client.security import security_from_settings
 from logeion.console.access import Guard, Need, parse_host_header
 from logeion.wire.errors import ConfigError
@@ -47,7 +47,7 @@ def company(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Company:
 
 def client(authority: str, own: str) -> ssl.SSLContext:
     files = {"ssl_cafile": f"{authority}.pem", "ssl_certfile": f"{own}.pem", "ssl_keyfile": f"{own}.key"}
-    return security_from_settings({"security_protocol": "SSL", **files}).tls
+    return security_from_settings({"security_protocol": "SSL", **files}).current_tls_context
 
 
 def connects(dialler: ssl.SSLContext, port: ssl.SSLContext, host: str = HOST) -> bool:
@@ -64,13 +64,15 @@ def test_an_intermediate_authority_is_trusted_without_its_root_and_its_sister_is
     for name, authority in (("server", "clients"), ("node", "nodes")):
         Path(f"{name}.pem").write_bytes(company[name].pem + company[authority].pem + company["root"].pem)
     config = checked(SETTINGS)
-    listener, cluster = listener_context(config, config.listeners), cluster_context(config, dials=False)
+    listener, cluster = listener_ssl_context(config, config.listeners), cluster_ssl_context(config, dials=False)
     assert not find_certificate_problems(config) and not list(security_warnings(config))
-    assert connects(client("clients", "server"), listener) and connects(cluster_context(config, dials=True), cluster)
+    assert connects(client("clients", "server"), listener) and connects(
+        cluster_ssl_context(config, dials=True), cluster
+    )
     assert not connects(client("clients", "node"), listener) and not connects(client("nodes", "server"), cluster)
     assert not connects(client("nodes", "server"), listener)
     public = checked(SETTINGS.replace("required", "none"))
-    assert connects(_make_tls_context("clients.pem"), listener_context(public, public.listeners))
+    assert connects(_make_tls_context("clients.pem"), listener_ssl_context(public, public.listeners))
 
 
 @pytest.mark.parametrize("added", ["clients", "root", "a later edition"])
@@ -81,7 +83,7 @@ def test_no_reload_and_no_start_lets_clients_into_the_cluster(company: Company, 
         company[added] = company["clients"]
         Signed("clients", company["root"], key=company[added].key)
     Path("nodes.pem").write_bytes(company["nodes"].pem + company[added].pem)
-    port = cluster_context(config, dials=False)
+    port = cluster_ssl_context(config, dials=False)
     assert connects(client("nodes", "node"), port) and not connects(client("nodes", "server"), port)
     with pytest.raises(ConfigError, match="every client could join"):
         checked(SETTINGS.replace("1@127.0.0.1", "1@127.0.0.2"))
@@ -90,7 +92,7 @@ def test_no_reload_and_no_start_lets_clients_into_the_cluster(company: Company, 
 def test_a_listener_does_not_reload_the_authority_of_the_cluster(company: Company) -> None:
     config = checked(SETTINGS)
     Path("clients.pem").write_bytes(company["clients"].pem + company["nodes"].pem)
-    assert not connects(client("clients", "node"), listener_context(config, config.listeners))
+    assert not connects(client("clients", "node"), listener_ssl_context(config, config.listeners))
 
 
 @pytest.mark.parametrize("shown_in", ["server.pem", "node.pem", "http.pem"])
@@ -140,9 +142,9 @@ def test_a_certificate_that_comes_early_is_used_once_it_is_valid(
 ) -> None:
     monkeypatch.setattr(watched, "AGAIN_S", 0.2)
     config = checked(SETTINGS)
-    before = cluster_context(config, dials=False)
+    before = cluster_ssl_context(config, dials=False)
     Signed("node", company["nodes"], HOST, hours=(1.5 / 3600, 1))
-    until(lambda: cluster_context(config, dials=False) is not before, 30)
+    until(lambda: cluster_ssl_context(config, dials=False) is not before, 30)
     assert not find_certificate_problems(config)
 
 
@@ -197,14 +199,14 @@ def test_the_console_knows_every_spelling_of_its_names(spellings: list[str]) -> 
 def test_special_addresses_are_known_in_every_spelling() -> None:
     assert all(map(is_loopback, ["LocalHost", "localhost.", "[::1]", "0::0:1", "::ffff:127.0.0.1"]))
     assert all(map(is_wildcard_host, ["::0", "[::]", "0:0:0:0:0:0:0:0"]))
-    assert not any(map(is_host, ["", ".", "a..b", "a b", "a:1", "-a", "x" * 64]))
-    assert [local_address(host, 1)[1][0] for host in ("[::1]", "*", "LOCALHOST")] == ["::1", "0.0.0.0", HOST]
+    assert not any(map(is_valid_host, ["", ".", "a..b", "a b", "a:1", "-a", "x" * 64]))
+    assert [resolve_bind_address(host, 1)[1][0] for host in ("[::1]", "*", "LOCALHOST")] == ["::1", "0.0.0.0", HOST]
 
 
 @given(st.text() | st.text("aZü.-_:1%[]。") | st.ip_addresses().map(str))
 def test_the_canonical_form_of_a_host_is_ascii_and_final(text: str) -> None:
     host = canonical_host(text)
-    assert not is_host(text) or (host.isascii() and is_host(host) and canonical_host(host) == host)
+    assert not is_valid_host(text) or (host.isascii() and is_valid_host(host) and canonical_host(host) == host)
 
 
 class NameServer:

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from confluent_kafka import Producer
 
 from logeion.actors.lanes import cluster_port, handshake
-from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_actor_ended
+from logeion.actors.lanes.cluster_port import HostPort, connect_and_authenticate, has_actor_ended
 from logeion.actors.lanes.cluster_tls import NO_SECRET, ClusterTls
 from logeion.actors.lanes.lane import LaneError, open_lane_on_socket, socket_path
 from logeion.actors.lanes.lane_table import LaneTable
@@ -71,14 +71,14 @@ async def test_a_lane_has_tls_if_both_hosts_have_it(
 ) -> None:
     async with host(tmp_path, tls(files, listener)) as (port, _):
         where, how = (port.loop, *port.addresses[0]), {"secret": SECRET, "tls": tls(files, dialler)}
-        sock = await connect_host(*where, "target", **how)
+        sock = await connect_and_authenticate(*where, "target", **how)
         assert isinstance(sock, ssl.SSLSocket) == bool(dialler and listener)
         lane = await open_lane_on_socket(port.loop, sock, hello=hello("near"))
         assert await lane.request(Ping(), timeout_s=10) == Pong()
         lane.close()
         assert not await has_actor_ended(*where, "target", **how)
         with pytest.raises(LaneError, match="no missing here"):
-            await connect_host(*where, "missing", **how)
+            await connect_and_authenticate(*where, "missing", **how)
 
 
 @pytest.mark.asyncio
@@ -107,7 +107,9 @@ async def test_the_secret_does_not_replace_a_good_certificate(
         monkeypatch.setattr(cluster_port, "HANDSHAKE_S", 0.3)
     async with host(tmp_path, tls(files, listener)) as (port, actor):
         with pytest.raises((LaneError, ConnectionError), match=cause):
-            await connect_host(port.loop, *port.addresses[0], "target", secret=SECRET, tls=tls(files, dialler))
+            await connect_and_authenticate(
+                port.loop, *port.addresses[0], "target", secret=SECRET, tls=tls(files, dialler)
+            )
         assert not actor.lanes
 
 
@@ -135,7 +137,7 @@ async def test_a_probe_is_not_logged_but_a_peer_that_has_waited_is(
 async def test_the_key_that_tls_uses_proves_nothing_outside_of_tls(files: Secrets, tmp_path: Path) -> None:
     async with host(tmp_path, tls(files, "optional")) as (port, _):
         with pytest.raises(LaneError, match="did not accept our proof"):
-            await connect_host(port.loop, *port.addresses[0], "target", secret=NO_SECRET)
+            await connect_and_authenticate(port.loop, *port.addresses[0], "target", secret=NO_SECRET)
 
 
 @pytest.mark.asyncio
@@ -211,4 +213,4 @@ async def test_a_certificate_does_not_let_in_a_host_of_another_generation(files:
         where = (port.loop, *port.addresses[0], "target")
         assert not await has_actor_ended(*where, secret=SECRET, tls=tls(files, "node", 1))
         with pytest.raises(LaneError, match="generation"):
-            await connect_host(*where, secret=SECRET, tls=tls(files, "node"))
+            await connect_and_authenticate(*where, secret=SECRET, tls=tls(files, "node"))

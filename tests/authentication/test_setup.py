@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 from cryptography.hazmat.primitives import serialization
 
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.loading import load_config
 from logeion.actors.tree.options import resolve_paths
 from logeion.actors.tree.ports import Ports
 from logeion.actors.tree.secured import check_cluster_auth, check_listeners
@@ -30,7 +30,7 @@ def among_the_files(files: Secrets, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def checked(settings: str) -> Config:
     Path("node.toml").write_text(settings)
-    config, _ = resolve_paths(load(Path("node.toml")).config)
+    config, _ = resolve_paths(load_config(Path("node.toml")).config)
     check_listeners(config)
     if config.cluster.cert_file:
         check_cluster_auth(config)
@@ -87,9 +87,9 @@ def test_an_encrypted_key_needs_its_password_in_a_private_file() -> None:
 
 def test_each_of_several_nodes_gets_its_own_port_for_each_listener(tmp_path: Path) -> None:
     environment = {"LOGEION_LISTENERS__MORE": '[{"name": "outside", "port": 0, "advertise": "localhost:7000"}]'}
-    base = load(None, environment, {"listeners.port": 0, "http.port": 0}).config
+    base = load_config(None, environment, {"listeners.port": 0, "http.port": 0}).config
     nodes = [config.listeners for config in plan_node_configs(base, tmp_path, 2, Ports())]
-    assert len({listener.port for node in nodes for listener in node.all()}) == 4
+    assert len({listener.port for node in nodes for listener in node.all_listeners()}) == 4
     assert [node.more[0].advertise for node in nodes] == ["localhost:7000", "localhost:7001"]
 
 

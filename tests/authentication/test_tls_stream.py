@@ -14,7 +14,7 @@ import pytest
 
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.lanes.stream import PEER_CLOSED, Frame
-from logeion.actors.lanes.tls import cluster_context
+from logeion.actors.lanes.tls import cluster_ssl_context
 from logeion.actors.lanes.tls_stream import make_frame_stream
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import ClusterSection
@@ -28,7 +28,9 @@ async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContex
     with socket.create_server(("127.0.0.1", 0)) as port:
         ends = socket.create_connection(port.getsockname()), port.accept()[0]
     server, client = (NewConnection(asyncio.get_running_loop(), sock) for sock in ends)
-    await asyncio.gather(server.begin_tls(port_context), client.begin_tls(peer_context, host="localhost"))
+    await asyncio.gather(
+        server.run_tls_handshake(port_context), client.run_tls_handshake(peer_context, host="localhost")
+    )
     return [server.sock, client.sock]
 
 
@@ -60,7 +62,9 @@ async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets,
             trusted=bool(seed % 2),
             socket_buffer=(70_000, 200_000, 1 << 20)[seed % 3],
         )
-        for sock in await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
+        for sock in await secured_pair(
+            cluster_ssl_context(config, dials=False), cluster_ssl_context(config, dials=True)
+        )
     )
     with (tmp_path / "segment").open("rb") as file:
         for number in range(60):
@@ -99,7 +103,9 @@ async def test_small_frames_that_fill_the_socket_all_arrive(files: Secrets, trus
             trusted=trusted,
             socket_buffer=70_000,
         )
-        for sock in await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
+        for sock in await secured_pair(
+            cluster_ssl_context(config, dials=False), cluster_ssl_context(config, dials=True)
+        )
     )
     for _ in range(3):
         while writer.waiting < 50_000:
@@ -116,7 +122,7 @@ async def test_small_frames_that_fill_the_socket_all_arrive(files: Secrets, trus
 async def test_a_reset_is_not_taken_for_the_exit_of_the_peer(files: Secrets, reset: bool, writes: bool) -> None:
     cert, key = map(str, cert_and_key_paths(files.folder, "node"))
     config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
-    theirs, ours = await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
+    theirs, ours = await secured_pair(cluster_ssl_context(config, dials=False), cluster_ssl_context(config, dials=True))
     loop, reasons = asyncio.get_running_loop(), []
     stream = make_frame_stream(
         loop, ours, header_size=4, measure=len, on_frame=id, on_closed=reasons.append, trusted=True

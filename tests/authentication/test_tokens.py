@@ -22,14 +22,19 @@ from jwt.utils import base64url_encode
 from msgspec.structs import replace
 
 from logeion.actors.gateway.port import tokens
-from logeion.actors.gateway.port.tokens import Tokens, key_id, parse_keys, verify
+from logeion.actors.gateway.port.tokens import (
+    Tokens,
+    parse_jwks_signing_keys,
+    unverified_key_id,
+    verify_signature_and_claims,
+)
 from logeion.actors.settings.listeners import SaslSection
 from logeion.certificates import cert_and_key_paths
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 from tests.harness.secured import AUDIENCE, ISSUER, Secrets, Signer
 
 SIGNER = Signer()
-KEYS = parse_keys(SIGNER.jwks, "the keys")
+KEYS = parse_jwks_signing_keys(SIGNER.jwks, "the keys")
 SETTINGS = SaslSection(issuer=ISSUER, audience=["another", AUDIENCE])
 CLAIMS = {"sub": "alice", "iss": ISSUER, "aud": AUDIENCE, "exp": 2**32}
 
@@ -59,19 +64,22 @@ def fields(names: str) -> st.SearchStrategy[dict[str, Any]]:
 )
 def test_a_signed_token_needs_the_right_claims(claims: dict[str, Any], cause: str) -> None:
     with pytest.raises(SaslAuthenticationFailedError, match=cause):
-        verify(SIGNER.token(**claims), KEYS, SETTINGS)
+        verify_signature_and_claims(SIGNER.token(**claims), KEYS, SETTINGS)
 
 
 def test_the_settings_choose_claim_skew_and_audience() -> None:
-    assert verify(SIGNER.token(seconds=-5, azp="app"), KEYS, replace(SETTINGS, user_claim="azp")).user == "app"
+    assert (
+        verify_signature_and_claims(SIGNER.token(seconds=-5, azp="app"), KEYS, replace(SETTINGS, user_claim="azp")).user
+        == "app"
+    )
     with pytest.raises(SaslAuthenticationFailedError, match="audience"):
-        verify(SIGNER.token(), KEYS, SaslSection())
+        verify_signature_and_claims(SIGNER.token(), KEYS, SaslSection())
 
 
 def test_only_a_key_of_the_set_can_sign() -> None:
     for token in (Signer().token(), jwt.encode(CLAIMS, None, "none"), jwt.encode(CLAIMS, SIGNER.jwk["x"], "HS256")):
         with pytest.raises(SaslAuthenticationFailedError, match="no key"):
-            verify(token, KEYS, SETTINGS)
+            verify_signature_and_claims(token, KEYS, SETTINGS)
 
 
 def test_rsa_and_edwards_keys_sign_too() -> None:
@@ -80,14 +88,17 @@ def test_rsa_and_edwards_keys_sign_too() -> None:
         ("EdDSA", ed25519.Ed25519PrivateKey.generate()),
     ):
         jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
-        keys = parse_keys(json.dumps({"keys": [SIGNER.jwk, {"kty": "new"}, jwk]}).encode(), "the keys")
-        assert verify(jwt.encode(CLAIMS, key, algorithm), keys, SETTINGS) == ("alice", 2**32 * 1000)
+        keys = parse_jwks_signing_keys(json.dumps({"keys": [SIGNER.jwk, {"kty": "new"}, jwk]}).encode(), "the keys")
+        assert verify_signature_and_claims(jwt.encode(CLAIMS, key, algorithm), keys, SETTINGS) == (
+            "alice",
+            2**32 * 1000,
+        )
 
 
 @pytest.mark.parametrize("change", [{"use": "enc"}, {"alg": "HS256"}, {"kty": "oct", "k": "AAAA"}])
 def test_a_key_for_another_purpose_is_left_out(change: dict[str, str]) -> None:
     with pytest.raises(ConfigError, match="no public key"):
-        parse_keys(json.dumps({"keys": [SIGNER.jwk | change]}).encode(), "the keys")
+        parse_jwks_signing_keys(json.dumps({"keys": [SIGNER.jwk | change]}).encode(), "the keys")
 
 
 @pytest.mark.second_tier
@@ -97,12 +108,16 @@ def test_json_of_any_shape_raises_only_our_errors(
 ) -> None:
     changed = base64url_encode(json.dumps(header).encode()).decode() + "." + SIGNER.token().partition(".")[2]
     with pytest.raises(SaslAuthenticationFailedError):
-        key_id(changed)
-        verify(changed, KEYS, SETTINGS)
+        unverified_key_id(changed)
+        verify_signature_and_claims(changed, KEYS, SETTINGS)
     with contextlib.suppress(SaslAuthenticationFailedError):
-        assert time.time() - 60 < verify(SIGNER.token(**claims), KEYS, SETTINGS).expires_ms / 1000 < 2**40
+        assert (
+            time.time() - 60
+            < verify_signature_and_claims(SIGNER.token(**claims), KEYS, SETTINGS).expires_ms / 1000
+            < 2**40
+        )
     with contextlib.suppress(ConfigError):
-        parse_keys(json.dumps({"keys": [SIGNER.jwk | jwk]}).encode(), "the keys")
+        parse_jwks_signing_keys(json.dumps({"keys": [SIGNER.jwk | jwk]}).encode(), "the keys")
 
 
 class Provider(http.server.BaseHTTPRequestHandler):

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.gateway.port.passwords import Passwords, parse_users
-from logeion.actors.gateway.port.subjects import certificate_subject, map_subject_to_user, parse_rules
+from logeion.actors.gateway.port.subjects import certificate_subject, map_subject_to_user, parse_principal_rules
 from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 from tests.harness.secured import PASSWORDS, Secrets
@@ -38,7 +38,7 @@ def test_a_certificate_gives_the_user_that_kafka_gives(
     certificate = ssl.PEM_cert_to_DER_cert(
         files.authority.issue_certificate("any", subject=subject).cert_file.read_text()
     )
-    assert map_subject_to_user(parse_rules(rules), certificate_subject(certificate)) == user
+    assert map_subject_to_user(parse_principal_rules(rules), certificate_subject(certificate)) == user
 
 
 parts = st.lists(st.sampled_from([*"/\\$(){},19L", "(.*)", "(x)?", "${a}", "DEFAULT"]), max_size=4).map("".join)
@@ -47,7 +47,7 @@ parts = st.lists(st.sampled_from([*"/\\$(){},19L", "(.*)", "(x)?", "${a}", "DEFA
 @given(parts, parts, st.sampled_from(["", "U", ",DEFAULT", "x"]))
 def test_rules_are_refused_at_the_start_or_work(pattern: str, replacement: str, end: str) -> None:
     try:
-        rules = parse_rules(f"RULE:(.*){pattern}/{replacement}/{end}")
+        rules = parse_principal_rules(f"RULE:(.*){pattern}/{replacement}/{end}")
     except ConfigError:
         return
     assert map_subject_to_user(rules, "CN=a") is not None or end != ",DEFAULT"

@@ -151,7 +151,10 @@ def test_objects_may_be_indented_as_by_rpk_however_they_arrive(
 def test_an_object_without_its_end_is_refused_and_whole_objects_are_counted() -> None:
     with pytest.raises(BadLineError, match="truncated"):
         items_of(b'{\n  "value": "a"\n', Form(json=True))
-    assert Items([""], Form(json=True)).skip_remaining(b'{\n  "key": "a",\n  "value": "b"\n}\n{"value": "c"}\n') == 2
+    assert (
+        Items([""], Form(json=True)).discard_remaining_records(b'{\n  "key": "a",\n  "value": "b"\n}\n{"value": "c"}\n')
+        == 2
+    )
     with pytest.raises(UnreadableError, match="an object is longer"):
         Objects(10).join_multiline_objects([b"{", b'"value": "long"'])
 
@@ -191,4 +194,8 @@ def test_a_bad_line_names_itself_and_the_records_before_it_are_there() -> None:
     assert next(reading).key == b"c"
     with pytest.raises(BadLineError, match="line 2 of two has no ':'"):
         next(reading)
-    assert items.skip_remaining() == 1 and items.skip_remaining(b"f:6\ng:7") == 1 and items.skip_remaining(b"") == 1
+    assert (
+        items.discard_remaining_records() == 1
+        and items.discard_remaining_records(b"f:6\ng:7") == 1
+        and items.discard_remaining_records(b"") == 1
+    )

@@ -96,7 +96,12 @@ def test_a_profile_logs_in_with_the_stores_of_keytool_and_leaves_no_key_on_the_d
     assert written[0].startswith("-----BEGIN ENCRYPTED PRIVATE KEY") and written[0].count("BEGIN CERTIFICATE") == 2
     assert not list((tmp_path / "scratch").iterdir())
     assert tried("ssl.keystore.password", "ssl.key.password")[0] == 0
-    assert profiles.load("./client.properties").security().tls.cert_store_stats()["x509"] == 2
+    assert (
+        profiles.load_profile("./client.properties")
+        .build_security_config()
+        .current_tls_context.cert_store_stats()["x509"]
+        == 2
+    )
     assert "not trusted" in tried("trust.jks", "other.jks")[1]
     assert "ssl.keystore.password is wrong" in tried("of-keys", "guessed")[1]
     assert "it needs ssl.truststore.password" in tried("of-trust", "")[1]

@@ -13,7 +13,15 @@ from hypothesis import strategies as st
 from logeion.actors.controller.placement import place_replicas
 from logeion.cli.kit.common import CliError
 from logeion.cli.lifecycle import goals
-from logeion.cli.lifecycle.planner import Layout, Move, NoRoomError, Racks, count_racks, rebalance, vacate_nodes
+from logeion.cli.lifecycle.planner import (
+    Layout,
+    Move,
+    NoRoomError,
+    Racks,
+    count_racks,
+    plan_moves_off_nodes,
+    plan_rebalance_moves,
+)
 from logeion.cli.lifecycle.rolling import availability_warnings
 from logeion.cli.lifecycle.survey import Survey
 from logeion.cli.lifecycle.switch import fill_command_template
@@ -44,7 +52,7 @@ def held(layout: Layout) -> Counter[int]:
 @given(clusters())
 def test_without_racks_the_nodes_are_level_after_the_fewest_possible_copies(cluster: tuple[Layout, Racks]) -> None:
     layout, nodes = cluster
-    moves = rebalance(layout, {}, nodes)
+    moves = plan_rebalance_moves(layout, {}, nodes)
     share, extra = divmod(held(layout).total(), len(nodes))
     assert {held(applied(layout, moves))[node] for node in nodes} <= {share, share + 1}
     surplus = [load - share - (rank < extra) for rank, (_, load) in enumerate(held(layout).most_common())]
@@ -54,7 +62,7 @@ def test_without_racks_the_nodes_are_level_after_the_fewest_possible_copies(clus
 @given(clusters())
 def test_a_rebalance_uses_all_racks_and_leaves_nothing_to_do(cluster: tuple[Layout, Racks]) -> None:
     layout, racks = cluster
-    after = applied(layout, rebalance(layout, racks, racks))
+    after = applied(layout, plan_rebalance_moves(layout, racks, racks))
     load, led = held(after), Counter(replicas[0] for replicas in after.values())
     for replicas in after.values():
         assert count_racks(replicas, racks) == min(len(replicas), count_racks(racks, racks))
@@ -64,18 +72,18 @@ def test_a_rebalance_uses_all_racks_and_leaves_nothing_to_do(cluster: tuple[Layo
         for permutation, other in permutations(racks, 2)
         if racks[permutation] == racks[other]
     )
-    assert rebalance(after, racks, racks) == []
+    assert plan_rebalance_moves(after, racks, racks) == []
 
 
 @given(clusters())
 def test_only_the_joining_node_receives_and_a_drained_node_never(cluster: tuple[Layout, Racks]) -> None:
     layout, racks = cluster
     last = max(racks)
-    moves = rebalance(layout, racks, racks, last)
+    moves = plan_rebalance_moves(layout, racks, racks, last)
     for _, before, after in moves:
         assert set(after) - set(before) <= {last} and count_racks(after, racks) >= count_racks(before, racks)
-    assert rebalance(applied(layout, moves), racks, racks, last) == []
-    assert held(applied(layout, rebalance(layout, racks, range(last))))[last] == held(layout)[last]
+    assert plan_rebalance_moves(applied(layout, moves), racks, racks, last) == []
+    assert held(applied(layout, plan_rebalance_moves(layout, racks, range(last))))[last] == held(layout)[last]
 
 
 @given(clusters(), st.sets(st.integers(0, 2), min_size=1), st.integers(0, 10))
@@ -86,21 +94,21 @@ def test_a_drain_moves_only_what_it_must_also_if_interrupted(
     staying = racks.keys() - leaving
     if max(map(len, layout.values())) > len(staying):
         with pytest.raises(NoRoomError):
-            vacate_nodes(layout, racks, racks, leaving)
+            plan_moves_off_nodes(layout, racks, racks, leaving)
         return
-    moves = vacate_nodes(layout, racks, racks, leaving)
+    moves = plan_moves_off_nodes(layout, racks, racks, leaving)
     assert held(applied(layout, moves)).keys() <= staying
     assert sum(move.new_replica_count for move in moves) == sum(held(layout)[node] for node in leaving)
     for _, before, after in moves:
         assert count_racks(after, racks) >= min(count_racks(before, racks), count_racks(staying, racks))
-    assert vacate_nodes(applied(layout, moves[:done]), racks, racks, leaving) == moves[done:]
+    assert plan_moves_off_nodes(applied(layout, moves[:done]), racks, racks, leaving) == moves[done:]
 
 
 def test_new_nodes_get_a_part_of_every_topic_among_ten_thousand_partitions() -> None:
     racks = {node: "abc"[node % 3] for node in range(12)}
     rows = place_replicas(range(9), 10_000, 3, 0, racks)
     layout = {TopicPartition(f"t{number // 100}", number % 100): tuple(row) for number, row in enumerate(rows)}
-    moves = rebalance(layout, racks, racks)
+    moves = plan_rebalance_moves(layout, racks, racks)
     after = applied(layout, moves)
     assert set(held(after).values()) == {2_500} and sum(move.new_replica_count for move in moves) == 7_500
     by_topic = Counter((where.topic, node) for where, replicas in after.items() for node in replicas)

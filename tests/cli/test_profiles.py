@@ -41,7 +41,7 @@ def _own_folder(tmp_path, monkeypatch):
 def test_a_file_for_kafkas_tools_is_read_however_it_was_saved(tmp_path, encoding, newline):
     path = tmp_path / "client.properties"
     path.write_text(JAVA, encoding=encoding, newline=newline)
-    login = profiles.load(str(path)).security().login
+    login = profiles.load_profile(str(path)).build_security_config().login
     assert (login.mechanism, login.user, login.password) == ("SCRAM-SHA-512", "ada", "thé; username='x'")
 
 
@@ -155,7 +155,7 @@ def test_no_profile_stays_in_use_that_cannot_name_a_cluster(prod_in_use, capsys)
     run("profile", "set", "bare", "client.id=x", capsys=capsys)
     assert [run("profile", "use", *words, capsys=capsys)[0] for words in (["bare"], ["gone"], [])] == [1, 3, 2]
     assert profiles.active_profile_name() == "prod"
-    profiles.path_of("prod").unlink()
+    profiles.profile_path("prod").unlink()
     assert "'prod', is gone" in run("topic", "ls", capsys=capsys)[2]
     for ending in (["use", "--none"], ["delete", "test"]):
         run("profile", "use", "test", capsys=capsys)
@@ -183,7 +183,7 @@ def test_the_names_of_profiles_are_completed(prod_in_use):
 def test_a_script_gives_a_secret_on_stdin(capsys, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("tea\n"))
     assert [run("profile", "set", "prod", "--ask", "sasl.password", capsys=capsys)[0] for _ in range(2)] == [0, 2]
-    assert profiles.load("prod").properties == {"sasl.password": "tea"}
+    assert profiles.load_profile("prod").properties == {"sasl.password": "tea"}
 
 
 def test_a_profile_keeps_its_secrets_to_its_owner(capsys):
@@ -191,7 +191,7 @@ def test_a_profile_keeps_its_secrets_to_its_owner(capsys):
     run("profile", "set", "prod", "admin.token=cup", "--unset", "client.id", capsys=capsys)
     shown = json.loads(run("profile", "show", "prod", "-o", "json", capsys=capsys)[1])
     assert shown == {"sasl.username": "ada", "sasl.password": "(hidden)", "admin.token": "(hidden)"}
-    assert profiles.path_of("prod").stat().st_mode & 0o777 == 0o600
+    assert profiles.profile_path("prod").stat().st_mode & 0o777 == 0o600
     assert [run("profile", "delete", "prod", capsys=capsys)[0] for _ in range(2)] == [0, 3]
 
 
@@ -215,7 +215,7 @@ def test_a_mistake_is_named(command, said, capsys):
 def test_the_password_that_was_set_last_counts_under_any_of_its_names(capsys):
     for pair in ("sasl.password=first", "sasl.jaas.config=a.Module required password=second;", "sasl.password=third"):
         run("profile", "set", "prod", pair, capsys=capsys)
-    assert profiles.load("prod").settings()["sasl_plain_password"] == "third"
+    assert profiles.load_profile("prod").client_settings()["sasl_plain_password"] == "third"
 
 
 def test_a_shell_keeps_a_profile_that_came_through_a_pipe(capsys, monkeypatch):
@@ -258,7 +258,7 @@ def test_each_name_of_the_address_is_read(tried, key, capsys):
     code, said = tried(f"{key}=PLAINTEXT://127.0.0.2:1")
     assert code == 5 and "127.0.0.2:1" in said
     run("profile", "set", "prod", "--from", "~/a.properties", "bootstrap.servers=127.0.0.3:1", capsys=capsys)
-    assert profiles.load("prod").properties == {"bootstrap.servers": "127.0.0.3:1"}
+    assert profiles.load_profile("prod").properties == {"bootstrap.servers": "127.0.0.3:1"}
 
 
 OAUTH = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.method=oidc\n"
@@ -345,7 +345,9 @@ def test_other_keys_stay_accepted(tried, text):
 def test_a_mistake_in_a_script_does_not_choose_the_default_cluster(capsys, monkeypatch):
     monkeypatch.delenv("LOGEION_BOOTSTRAP", raising=False)
     monkeypatch.setenv("LOGEION_BOOTSTRAP_SERVERS", "127.0.0.2:1")
-    monkeypatch.setattr("logeion.cli.admin.topic.run_client", lambda *_: pytest.fail("the command would connect"))
+    monkeypatch.setattr(
+        "logeion.cli.admin.topic.run_with_cluster_client", lambda *_: pytest.fail("the command would connect")
+    )
     assert "call it LOGEION_BOOTSTRAP" in run("topic", "ls", capsys=capsys)[2]
     assert "it is empty" in run("topic", "ls", "--profile", "", capsys=capsys)[2]
 

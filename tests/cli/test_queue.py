@@ -112,10 +112,10 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
     letters = keep_dead_letters(client, name, copies=True)
     reject(client, name, name, 3)
     records(client, letters, 3)
-    send, refusals = Redrive._resend_letters, []
+    send, refusals = Redrive._resend_dead_letters, []
 
     async def meanwhile(redrive: Redrive, *arguments: object) -> object:
-        monkeypatch.setattr(Redrive, "_resend_letters", send)
+        monkeypatch.setattr(Redrive, "_resend_dead_letters", send)
         async with aio.connect(bootstrap) as other:
             assert (await other.admin.redrive_queue(name, dry_run=True)).sent == {name: 3}
             with pytest.raises(ClientError, match=r"another redrive of queue .* is running") as refused:
@@ -123,7 +123,7 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
             refusals.append(refused)
         return await send(redrive, *arguments)
 
-    monkeypatch.setattr(Redrive, "_resend_letters", meanwhile)
+    monkeypatch.setattr(Redrive, "_resend_dead_letters", meanwhile)
     assert client.admin.redrive_queue(name, to=retries).sent == {retries: 3} and refusals
     assert client.admin.redrive_queue(name, to=retries).sent == {}
     assert [record.value for record in records(client, retries, 3)] == [b"a", b"b", b"c"]
@@ -248,7 +248,7 @@ def test_a_redrive_that_a_deletion_overtakes_sends_what_it_has_read_and_the_next
             producer.send(name, value)
         reject(client, name, name, 1)
         records(client, letters, count)
-    fetch = Scan._fetch
+    fetch = Scan._fetch_batches
 
     async def overtaken(scan: Scan, offset: int) -> object:
         if offset == 1:
@@ -256,7 +256,7 @@ def test_a_redrive_that_a_deletion_overtakes_sends_what_it_has_read_and_the_next
         return await fetch(scan, offset)
 
     monkeypatch.setattr("logeion.client.consumer.scan.FETCH_BYTES", 1)  # one letter in each fetch
-    monkeypatch.setattr(Scan, "_fetch", overtaken)
+    monkeypatch.setattr(Scan, "_fetch_batches", overtaken)
     with pytest.raises(ClientError, match=r"(?s)deleted meanwhile.*redrive again"):
         client.admin.redrive_queue(name, to=target)
     assert client.admin.redrive_queue(name, to=target).sent == {target: 1}

@@ -126,7 +126,7 @@ def test_an_argument_that_is_not_utf_8_is_named(arguments: list[str], capsys: py
 
 def test_a_loss_that_cannot_be_accepted_now_says_what_to_do(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / DAMAGED).touch()
-    with patch("logeion.log.repair.mending.accept_loss", side_effect=StorageError("the log is in use")):
+    with patch("logeion.log.repair.mending.remove_damaged_batches", side_effect=StorageError("the log is in use")):
         code, _, err = run("log", "accept-loss", str(tmp_path), "--yes", capsys=capsys)
     assert code == 1 and "the log is in use" in err and "stop the broker first" in err
 

@@ -54,7 +54,7 @@ def put(acc: Accumulator, *values: bytes) -> list[OutgoingBatch]:
     batches = []
     for value in values:
         batches.append(acc.append(*SLOT, None, value, (), 1000, zero)[0])
-        acc.close_batches(0.0, flush=True)
+        acc.close_lingered_batches(0.0, flush=True)
     return batches
 
 
@@ -69,7 +69,7 @@ def test_a_batch_closes_when_the_next_record_does_not_fit() -> None:
         acc.append(*SLOT, None, b"x" * 10, (), 1000, zero)
     assert acc.take_next_batch(SLOT, 0.0) is not None
     assert acc.take_next_batch(SLOT, 0.0) is None, "the open one lingers"
-    acc.close_batches(10.0)
+    acc.close_lingered_batches(10.0)
     assert acc.take_next_batch(SLOT, 10.0) is not None
 
 
@@ -90,7 +90,7 @@ def test_sequences_follow_each_other_and_are_written_into_the_batch() -> None:
     put(acc, b"a", b"b")
     headers = []
     for _ in range(2):
-        acc.close_batches(0.0, flush=True)
+        acc.close_lingered_batches(0.0, flush=True)
         batch = acc.take_next_batch(SLOT, 0.0)
         assert batch is not None
         headers.append(read_header(acc.serialize_batch(batch)))
@@ -127,7 +127,7 @@ def test_after_a_batch_failed_for_good_the_rest_goes_on_in_the_next_epoch() -> N
     first, second = acc.take_next_batch(SLOT, 0.0), acc.take_next_batch(SLOT, 0.0)
     assert first and second
     assert not acc.retry_or_fail_batch(first, MessageTooLargeError("large"), 0.0, 0.0)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     assert acc.take_next_batch(SLOT, 0.0) is None, "the second still has a sequence of the old epoch"
     assert acc.retry_or_fail_batch(second, OutOfOrderSequenceNumberError("gap"), 0.0, 0.0)
     assert acc.take_next_batch(SLOT, 0.0) is second
@@ -140,7 +140,7 @@ def test_what_waits_too_long_fails_and_says_so() -> None:
     assert acc.next_wakeup_time(0.0) == 5.0
     assert acc.expire_batches(5.0) == [batch]
     assert isinstance(batch.error, DeadlineError)
-    assert acc.empty
+    assert acc.is_empty
 
 
 def test_without_an_id_one_batch_is_in_flight_so_that_order_holds() -> None:
@@ -157,7 +157,7 @@ def test_the_next_batch_waits_for_those_in_flight_to_the_leader_before() -> None
     acc = accumulator()
     first, second = put(acc, b"a", b"b")
     assert acc.take_next_batch(SLOT, 0.0, 1) is first
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     assert acc.ready_partitions(0.0) == [SLOT] and not acc.can_send_to_node(SLOT, 2)
     assert acc.take_next_batch(SLOT, 0.0, 2) is None, (
         "broker 2 would find it out of order, or broker 1 write the first later"
@@ -173,7 +173,7 @@ def test_out_of_order_behind_a_batch_in_flight_is_no_failure() -> None:
     acc = accumulator()
     put(acc, b"a", b"b")
     first = acc.take_next_batch(SLOT, 0.0)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     second = acc.take_next_batch(SLOT, 0.0)
     assert first and second
     assert acc.retry_or_fail_batch(second, OutOfOrderSequenceNumberError("gap"), 0.0, 1.0)
@@ -192,7 +192,7 @@ def test_a_broker_that_forgot_the_producer_costs_an_epoch_and_no_record(error: L
     assert acc.take_next_batch(SLOT, 0.0) is written
     acc.on_batch_acknowledged(written, 0)
     first = acc.take_next_batch(SLOT, 0.0)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     second = acc.take_next_batch(SLOT, 0.0)
     assert [first, second] == rest and first and second
     assert acc.retry_or_fail_batch(first, error, 0.0, 0.0) and acc.retry_or_fail_batch(second, error, 0.0, 0.0)
@@ -206,7 +206,7 @@ def test_a_broker_that_forgot_the_producer_costs_an_epoch_and_no_record(error: L
     acc.on_batch_acknowledged(first, 0)
     assert acc.take_next_batch(SLOT, 0.0) is second and numbers(acc, second) == (*expected, 1)
     acc.on_batch_acknowledged(second, 0)
-    assert acc.empty and acc.used == 0 and not acc.needs_producer_id
+    assert acc.is_empty and acc.used == 0 and not acc.needs_producer_id
 
 
 def test_a_broker_that_takes_no_next_epoch_is_given_another_id() -> None:
@@ -226,7 +226,7 @@ def test_a_broker_that_gives_out_epochs_itself_is_asked_for_an_id_when_it_fences
     put(acc, b"a", b"b")
     batch = acc.take_next_batch(SLOT, 0.0)
     assert batch and not acc.retry_or_fail_batch(batch, MessageTooLargeError("large"), 0.0, 0.0)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     batch = acc.take_next_batch(SLOT, 0.0)
     assert batch and numbers(acc, batch) == (7, 1, 0)
     assert acc.retry_or_fail_batch(batch, ProducerFencedError("newer"), 0.0, 0.0)
@@ -243,7 +243,7 @@ def test_the_last_epoch_is_followed_by_another_id() -> None:
     assert batch and not acc.retry_or_fail_batch(batch, MessageTooLargeError("large"), 0.0, 0.0)
     assert acc.needs_producer_id and acc.take_next_batch(SLOT, 0.0) is None
     acc.set_producer_id(8, 0)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     assert (batch := acc.take_next_batch(SLOT, 0.0)) and numbers(acc, batch) == (8, 0, 0)
 
 
@@ -256,7 +256,7 @@ def test_a_batch_that_may_have_been_written_is_not_sent_under_another_epoch() ->
     assert not acc.retry_or_fail_batch(batch, InvalidProducerEpochError("old"), 0.0, 0.0)
     assert isinstance(batch.error, InvalidProducerEpochError)
     acc.set_producer_id(8, 0)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     assert (batch := acc.take_next_batch(SLOT, 0.0)) and numbers(acc, batch) == (8, 0, 0)
 
 
@@ -265,13 +265,13 @@ def test_a_gap_in_one_partition_holds_up_no_other() -> None:
     other = ("orders", 1)
     for slot in (SLOT, other):
         acc.append(*slot, None, b"a", (), 1000, zero)
-        acc.close_batches(0.0, flush=True)
+        acc.close_lingered_batches(0.0, flush=True)
     stuck, large = acc.take_next_batch(SLOT, 0.0), acc.take_next_batch(other, 0.0)
     assert stuck and large
     assert acc.retry_or_fail_batch(stuck, NotLeaderOrFollowerError("nobody leads it"), 0.0, 60.0)
     assert not acc.retry_or_fail_batch(large, MessageTooLargeError("large"), 0.0, 0.0)
     acc.append(*other, None, b"b", (), 1000, zero)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     batch = acc.take_next_batch(other, 0.0)
     assert batch is not None, "what the first partition has numbered is no reason to wait"
     assert numbers(acc, batch) == (7, 1, 0) and not acc.needs_producer_id
@@ -296,7 +296,7 @@ def test_what_is_in_flight_past_its_deadline_fails_then_and_its_sequence_is_sett
         acc.on_batch_acknowledged(first, 0)
     else:
         assert not acc.retry_or_fail_batch(first, ConnectionLostError("lost"), 6.0, 0.0)
-    assert acc.empty and acc.used == 0
+    assert acc.is_empty and acc.used == 0
     put(acc, b"c")
     batch = acc.take_next_batch(SLOT, 0.0)
     assert batch and numbers(acc, batch) == ((7, 0, 1) if written else (7, 1, 0))
@@ -309,7 +309,7 @@ def test_a_callback_that_raises_is_logged_and_the_others_are_told(caplog: pytest
     delivery = Delivery(batch, place, 1000)
     delivery.add_done_callback(lambda _: 1 / 0)
     delivery.add_done_callback(told.append)
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     assert acc.take_next_batch(SLOT, 0.0) is batch
     acc.on_batch_acknowledged(batch, 3)
     delivery.add_done_callback(lambda _: 1 / 0)
@@ -324,7 +324,7 @@ def test_a_callback_may_send_to_a_new_partition_while_all_are_failed() -> None:
     for number in range(3):
         batch, _, _ = acc.append("orders", number, None, b"a", (), 1000, zero)
         batch.add_done_callback(lambda _: acc.append("orders", 9, None, b"b", (), 1000, zero))
-    acc.fail_all(ClosedError("closed"))
+    acc.fail_unsent_batches(ClosedError("closed"))
     assert acc.records == 3
 
 
@@ -379,7 +379,7 @@ def test_whatever_the_network_loses_each_record_is_there_once_and_in_order(fates
         if acc.needs_producer_id:
             acc.set_producer_id(ids, 0)
             ids += 1
-        acc.close_batches(0.0, flush=True)
+        acc.close_lingered_batches(0.0, flush=True)
         batch = acc.take_next_batch(SLOT, 0.0)
         chosen = next(fate, "s")
         if batch is not None:
@@ -410,9 +410,9 @@ def test_whatever_the_network_loses_each_record_is_there_once_and_in_order(fates
                 acc.retry_or_fail_batch(landed, result, 0.0, 0.0)
             else:
                 acc.on_batch_acknowledged(landed, result)
-        if acc.empty:
+        if acc.is_empty:
             break
-    assert acc.empty and acc.used == 0
+    assert acc.is_empty and acc.used == 0
     delivered = [b"%d" % number for number, batch in enumerate(batches) if batch.error is None]
     assert [value for value in broker.values if value in delivered] == delivered
     assert len(set(broker.values)) == len(broker.values)
@@ -422,13 +422,13 @@ def test_what_cannot_leave_yet_grows_instead_of_lingering_alone() -> None:
     acc = accumulator(batch_bytes=10_000, in_flight_max=1)
     for number in range(100):
         acc.append(*SLOT, None, b"%d" % number, (), 1000, zero)
-        acc.close_batches(0.0)
+        acc.close_lingered_batches(0.0)
         if number == 0:
             first = acc.take_next_batch(SLOT, 0.0)
     assert first is not None and len(first.entries) == 1
     assert acc.next_wakeup_time(0.0) == 100.0, "nothing but the first batch's answer wakes it"
     acc.on_batch_acknowledged(first, 0)
-    acc.close_batches(0.0)
+    acc.close_lingered_batches(0.0)
     rest = acc.take_next_batch(SLOT, 0.0)
     assert rest is not None and len(rest.entries) == 99
 

@@ -10,7 +10,7 @@ from typing import Literal
 import pytest
 
 from logeion import ConfigError, Topic, TopicPartition
-from logeion.client.arguments import checks_arguments, coerce_argument
+from logeion.client.arguments import coerce_argument, with_argument_checks
 from logeion.client.topics import TopicName
 
 ORDERS = Topic("orders")
@@ -64,7 +64,7 @@ def test_a_class_checks_its_own_and_its_inherited_methods():
         async def pause(self, *partitions: TopicPartition, wait: bool = True):
             return partitions, wait
 
-    @checks_arguments
+    @with_argument_checks
     class Reader(Base):
         def __init__(self, name: str):
             self.name = name

@@ -19,8 +19,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import logeion
-from logeion.client.codecs import SchemaDefinition, schema_codec
-from logeion.schemas import find_incompatibilities, parse
+from logeion.client.codecs import SchemaDefinition, create_schema_codec
+from logeion.schemas import find_incompatibilities, parse_schema
 
 
 class State(enum.Enum):
@@ -82,7 +82,7 @@ FIELDS = {
 }
 LEAVES = st.builds(Order, **FIELDS)
 ORDERS = st.builds(Order, **FIELDS, parts=st.lists(LEAVES, max_size=2), before=st.none() | LEAVES)
-CODEC = schema_codec(Order, "avro")
+CODEC = create_schema_codec(Order, "avro")
 SOME = Order(
     1, 2.5, Card("7"), UUID(int=1), date(2030, 1, 2), time(3), datetime(2030, 1, 1, tzinfo=UTC), datetime(2030, 1, 1),
     Decimal("9.50"),
@@ -96,7 +96,7 @@ def written(schema: Any, value: object) -> bytes:
 
 
 def read_as(kind: Any, schema: Any, value: object) -> Any:
-    return schema_codec(kind, "avro").build_decoder(SchemaDefinition("AVRO", json.dumps(schema)))(
+    return create_schema_codec(kind, "avro").build_decoder(SchemaDefinition("AVRO", json.dumps(schema)))(
         written(schema, value)
     )
 
@@ -138,7 +138,7 @@ def test_each_cut_of_a_payload_is_an_error() -> None:
 
 def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     schema = record("Card", number="string", nothing={"type": "array", "items": "null"}, next=["null", "Card"])
-    decode = schema_codec(Card, "avro").build_decoder(SchemaDefinition("AVRO", json.dumps(schema)))
+    decode = create_schema_codec(Card, "avro").build_decoder(SchemaDefinition("AVRO", json.dumps(schema)))
     with pytest.raises(ValueError, match="hold no data"):
         decode(b"\0" + written("long", 2**60))
     with pytest.raises(ValueError, match="too deeply"):
@@ -148,9 +148,9 @@ def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     for level in range(1, 25):
         doubling = record(f"n{level}.Card", x=doubling, y=f"n{level - 1}.Card")
     source = SchemaDefinition("AVRO", json.dumps(record("Card", number="string", x=doubling)))
-    assert schema_codec(Card, "avro").build_decoder(source)(b"\0") == Card("")
+    assert create_schema_codec(Card, "avro").build_decoder(source)(b"\0") == Card("")
     with pytest.raises(ValueError, match="too many values"):
-        schema_codec(Tree, "avro").build_decoder(source)(b"\0")
+        create_schema_codec(Tree, "avro").build_decoder(source)(b"\0")
 
 
 class Tree(msgspec.Struct):
@@ -161,17 +161,17 @@ class Tree(msgspec.Struct):
 
 def test_a_late_field_is_kept_and_an_excluded_field_is_not_written() -> None:
     stamped = dataclasses.make_dataclass("Stamped", [("at", int, dataclasses.field(init=False, default=0))])
-    value, codec = stamped(), schema_codec(stamped, "avro")
+    value, codec = stamped(), create_schema_codec(stamped, "avro")
     value.at = 7
     assert codec.decode(codec.encode(value)).at == 7
     user = pydantic.create_model("User", name=(str, ...), password=(str, pydantic.Field("", exclude=True)))
-    assert schema_codec(user, "avro").encode(user(name="a", password="secret")) == b"\2a"
+    assert create_schema_codec(user, "avro").encode(user(name="a", password="secret")) == b"\2a"
     with pytest.raises(logeion.ConfigError, match="excluded"):
-        schema_codec(pydantic.create_model("User", password=(str, pydantic.Field(exclude=True))), "avro")
+        create_schema_codec(pydantic.create_model("User", password=(str, pydantic.Field(exclude=True))), "avro")
 
 
 def test_the_schema_has_the_names_and_defaults_of_the_class() -> None:
-    schema = json.loads(parse("AVRO", CODEC.source.text).text)
+    schema = json.loads(parse_schema("AVRO", CODEC.source.text).text)
     fields = {field.pop("name"): field for field in schema["fields"]}
     assert (schema["namespace"], schema["name"]) == ("shop", "Order")
     assert fields["note"] == {"type": ["string", "null", "long"], "default": "none"}
@@ -201,7 +201,7 @@ class Twig(pydantic.BaseModel):
 
 
 def test_a_dataclass_and_a_pydantic_model_have_one_schema_and_read_each_other() -> None:
-    of_class, of_model = schema_codec(Branch, "avro"), schema_codec(Twig, "avro")
+    of_class, of_model = create_schema_codec(Branch, "avro"), create_schema_codec(Twig, "avro")
     assert of_class.source == of_model.source
     assert "default" not in json.loads(of_class.source.text)["fields"][2], "each run would have another schema"
     branch = Branch("a", twigs=[Branch("b", Decimal("-0.01"))])
@@ -225,8 +225,10 @@ class After(msgspec.Struct):
 
 
 def test_a_newer_class_reads_older_records() -> None:
-    old, new = schema_codec(Before, "avro"), schema_codec(After, "avro")
-    assert not find_incompatibilities("BACKWARD", parse("AVRO", new.source.text), [(1, parse("AVRO", old.source.text))])
+    old, new = create_schema_codec(Before, "avro"), create_schema_codec(After, "avro")
+    assert not find_incompatibilities(
+        "BACKWARD", parse_schema("AVRO", new.source.text), [(1, parse_schema("AVRO", old.source.text))]
+    )
     assert new.build_decoder(old.source)(old.encode(Before("a", 2, {"k": [Card("1"), None]}))) == After(2.0, "a")
     with pytest.raises(ValueError, match="has no name: give that field a default"):
         old.build_decoder(new.source)(new.encode(After(2.0, "a")))
@@ -261,11 +263,11 @@ def test_the_types_of_other_writers_are_read(kind: Any, schema: Any, value: obje
 
 def test_numbers_of_each_length_have_fastavros_bytes() -> None:
     numbers = [number for bits in range(64) for number in (2**bits - 1, -(2**bits))]
-    codec, payload = schema_codec(list[int], "avro"), written({"type": "array", "items": "long"}, numbers)
+    codec, payload = create_schema_codec(list[int], "avro"), written({"type": "array", "items": "long"}, numbers)
     assert (codec.encode(numbers), codec.decode(payload)) == (payload, numbers)
     for kind in (list[int], list[float]):
         with pytest.raises(ValueError, match=r"ends too early|bytes are needed"):
-            schema_codec(kind, "avro").decode(written("long", 2**62) + bytes(9))
+            create_schema_codec(kind, "avro").decode(written("long", 2**62) + bytes(9))
     with pytest.raises(ValueError, match="64 bits"):
         codec.decode(b"\4" + 20 * b"\xff")
 
@@ -275,20 +277,20 @@ def test_numbers_of_each_length_have_fastavros_bytes() -> None:
     [(b"\1\6\0\0", "announces 3 bytes and has 1"), (b"\2" + 9 * b"\xff" + b"\2\0", "more than 64 bits")],
 )
 def test_objects_and_json_refuse_the_same_wrong_encodings(payload: bytes, reason: str) -> None:
-    codec = schema_codec(list[int], "avro")
-    for decode in (codec.decode, parse("AVRO", codec.source.text).decode):
+    codec = create_schema_codec(list[int], "avro")
+    for decode in (codec.decode, parse_schema("AVRO", codec.source.text).decode):
         with pytest.raises(ValueError, match=reason):
             decode(payload)
 
 
 def test_a_decimal_keeps_its_released_bytes_because_they_choose_a_keys_partition() -> None:
-    codec = schema_codec(list[Annotated[Decimal, msgspec.Meta(extra={"precision": 4, "scale": 2})]], "avro")
+    codec = create_schema_codec(list[Annotated[Decimal, msgspec.Meta(extra={"precision": 4, "scale": 2})]], "avro")
     assert codec.encode([Decimal("-1.28")]) == b"\2\4\xff\x80\0"
-    assert parse("AVRO", codec.source.text).encode(["-1.28"]) == b"\2\2\x80\0"
+    assert parse_schema("AVRO", codec.source.text).encode(["-1.28"]) == b"\2\2\x80\0"
 
 
 def test_a_block_with_its_size_is_read() -> None:
-    assert schema_codec(list[int], "avro").decode(b"\x03\x04\x02\x04\x02\x06\0") == [1, 2, 3]
+    assert create_schema_codec(list[int], "avro").decode(b"\x03\x04\x02\x04\x02\x06\0") == [1, 2, 3]
 
 
 @pytest.mark.parametrize(
@@ -357,7 +359,9 @@ def test_what_avro_cannot_say_is_refused_with_its_place(field: tuple[Any, ...], 
 
 def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
     topic = logeion.Topic("t", key=str, value=Card | None, codec="avro")  # type: ignore[call-overload]
-    assert list(topic.schemas) == ["value"] and topic.schemas["value"].source == schema_codec(Card, "avro").source
+    assert (
+        list(topic.schemas) == ["value"] and topic.schemas["value"].source == create_schema_codec(Card, "avro").source
+    )
     assert topic.encode(None, "k") == (None, b"k") and topic.decode_value(None) is None
 
 
@@ -365,13 +369,15 @@ def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
 @pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 @pytest.mark.parametrize(("precision", "scale"), [(38, 9), (4, 2), (200, 0)])
 def test_the_client_and_the_commands_read_each_others_single_decimals(precision, scale):
-    codec = schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": precision, "scale": scale})], "avro")
-    schema = parse("AVRO", codec.source.text)
+    codec = create_schema_codec(
+        Annotated[Decimal, msgspec.Meta(extra={"precision": precision, "scale": scale})], "avro"
+    )
+    schema = parse_schema("AVRO", codec.source.text)
     # 512 to 767 begin with the byte that is the prefix of one byte. The last number does so for a prefix of two bytes.
     numbers = [*range(-1100, 1100), 1990, 10**precision - 1, int.from_bytes(b"\x80\1" + bytes(64), signed=True)]
     for number in (Decimal(f"{number}E-{scale}") for number in numbers if abs(number) < 10**precision):
         payload = codec.encode(number)
-        schema.check(payload)
+        schema.validate_payload(payload)
         assert Decimal(schema.decode(payload)) == number
         typed = schema.encode(format(number, "f"))
         assert codec.decode(typed) == Decimal(schema.decode(typed)) == number
@@ -380,12 +386,12 @@ def test_the_client_and_the_commands_read_each_others_single_decimals(precision,
 
 def test_a_single_decimal_of_kafka_connect_never_has_a_prefix():
     connects = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 0, "connect.version": 1}
-    schema = parse("AVRO", json.dumps(connects))
+    schema = parse_schema("AVRO", json.dumps(connects))
     assert (schema.decode(b"\2\5"), schema.encode("517")) == ("517", b"\2\5")
 
 
 def test_a_single_decimal_keeps_its_bytes_and_warns():
     with pytest.warns(UserWarning, match="put the Decimal into a class"):
-        codec = schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": 7, "scale": 1})], "avro")
+        codec = create_schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": 7, "scale": 1})], "avro")
     assert codec.encode(Decimal("1.5")) == b"\2\x0f"
     assert codec.decode(b"\2\x0f") == Decimal("1.5")

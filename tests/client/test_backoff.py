@@ -29,16 +29,19 @@ REFUSED = ConnectError("a:1", "bootstrap", "Connection refused", "start it")
 
 def test_the_wait_doubles_from_50_ms_to_a_second_and_begins_anew_once_it_is_reached() -> None:
     pace, now, waits = Backoff(lambda: 0.0), 0.0, []
-    assert pace.wait_s(BROKER, now) == 0.0
+    assert pace.seconds_until_retry(BROKER, now) == 0.0
     for _ in range(8):
         pace.on_connect_failed(BROKER, now, REFUSED)
-        waits.append(round(pace.wait_s(BROKER, now), 3))
+        waits.append(round(pace.seconds_until_retry(BROKER, now), 3))
         now += waits[-1]
-        assert pace.wait_s(BROKER, now) == pytest.approx(0, abs=1e-9) and pace.wait_s(OTHER, now) == 0.0
+        assert (
+            pace.seconds_until_retry(BROKER, now) == pytest.approx(0, abs=1e-9)
+            and pace.seconds_until_retry(OTHER, now) == 0.0
+        )
     assert waits == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0, 1.0]
     pace.on_connected(BROKER)
     pace.on_connect_failed(BROKER, now, REFUSED)
-    assert pace.wait_s(BROKER, now) == pytest.approx(0.05)
+    assert pace.seconds_until_retry(BROKER, now) == pytest.approx(0.05)
 
 
 def test_clients_that_lost_a_broker_together_do_not_come_back_together() -> None:
@@ -47,9 +50,9 @@ def test_clients_that_lost_a_broker_together_do_not_come_back_together() -> None
         pace = Backoff()
         now = 0.0
         for _ in range(8):
-            now += pace.wait_s(BROKER, now)
+            now += pace.seconds_until_retry(BROKER, now)
             pace.on_connect_failed(BROKER, now, REFUSED)
-        waits.add(pace.wait_s(BROKER, now))
+        waits.add(pace.seconds_until_retry(BROKER, now))
     assert len(waits) > 10 and all(0.8 <= wait <= 1.0 for wait in waits)
 
 
@@ -57,7 +60,7 @@ def test_attempts_side_by_side_count_as_one() -> None:
     pace = Backoff(lambda: 0.0)
     for _ in range(5):
         pace.on_connect_failed(BROKER, 0.01, REFUSED)
-    assert pace.wait_s(BROKER, 0.01) == pytest.approx(0.05) and pace.last_error(BROKER) is REFUSED
+    assert pace.seconds_until_retry(BROKER, 0.01) == pytest.approx(0.05) and pace.last_error(BROKER) is REFUSED
 
 
 def test_a_trouble_is_asked_about_until_a_quarter_after_its_end_and_rarely_if_it_stays() -> None:

@@ -78,13 +78,13 @@ def test_a_client_warns_while_its_certificate_is_expired_and_reads_the_renewed_o
 def test_the_last_good_certificate_stays_while_a_file_is_damaged_or_missing(files, caplog):
     settings = tls_settings(files, "dave")
     security = security_from_settings(settings)
-    first = security.tls
+    first = security.current_tls_context
     settings["ssl_keyfile"].write_text("half a key")
-    assert security.tls is security.tls is first
+    assert security.current_tls_context is security.current_tls_context is first
     settings["ssl_keyfile"].unlink()
-    assert security.tls is first and caplog.text.count("stay in use") == 1
+    assert security.current_tls_context is first and caplog.text.count("stay in use") == 1
     files.authority.issue_certificate("dave")
-    assert security.tls is not first
+    assert security.current_tls_context is not first
 
 
 def test_a_lasting_outage_gets_one_warning_for_each_cause():

@@ -16,10 +16,10 @@ from logeion.client import clock
 from logeion.client.errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
 from logeion.client.net.addresses import Address
 from logeion.client.net.cluster import Cluster
-from logeion.client.net.connection import API_VERSIONS, JOINED_MAX, THROTTLE_MAX_S, Connection, throttle_s
+from logeion.client.net.connection import API_VERSIONS, JOINED_MAX, THROTTLE_MAX_S, Connection, throttle_delay_s
 from logeion.wire import apis
 from logeion.wire.apis import ApiVersion, ApiVersionsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse
-from logeion.wire.codec import encode_request, encode_response, parse_header, unsupported_api_versions
+from logeion.wire.codec import encode_api_versions_error, encode_request, encode_response, parse_header
 from tests.harness import waiting_clock
 
 PRODUCE, METADATA = 0, 3
@@ -134,7 +134,7 @@ def test_the_system_soon_asks_a_silent_host_whether_it_still_knows_the_connectio
 
 def test_a_broker_that_refuses_our_version_of_apiversions_is_asked_in_its_own() -> None:
     def refuse(frame: bytes) -> bytes:
-        return b"".join(unsupported_api_versions(parse_header(frame).correlation_id))  # type: ignore[arg-type]
+        return b"".join(encode_api_versions_error(parse_header(frame).correlation_id))  # type: ignore[arg-type]
 
     async def work(address: Address) -> None:
         connection = await opened(address)
@@ -264,7 +264,7 @@ def test_a_connection_is_drained_only_when_the_transport_below_tls_is_empty() ->
 
 def test_only_versions_since_kip_219_leave_the_waiting_to_the_client() -> None:
     def said(version: int, ms: int) -> float:
-        return throttle_s(METADATA, version, MetadataResponse(throttle_time_ms=ms))
+        return throttle_delay_s(METADATA, version, MetadataResponse(throttle_time_ms=ms))
 
     assert [said(5, 100), said(6, 100), said(12, 0), said(12, -1)] == [0.0, 0.1, 0.0, 0.0]
     assert said(12, 2**31 - 1) == THROTTLE_MAX_S

@@ -42,9 +42,9 @@ def test_the_first_heartbeat_says_everything_and_the_next_nothing() -> None:
     first = member.build_heartbeat_request()
     assert (first.member_epoch, first.subscribed_topic_names, first.topic_partitions) == (0, ["t"], [])
     assert (first.instance_id, first.server_assignor, first.rebalance_timeout_ms) == ("i", "uniform", 300_000)
-    assert not member.stable
+    assert not member.has_joined
     member.on_heartbeat_response(answer(3, silent=True))
-    assert member.stable and member.heartbeat_s == 0.5
+    assert member.has_joined and member.heartbeat_s == 0.5
     later = member.build_heartbeat_request()
     assert (later.member_epoch, later.subscribed_topic_names, later.topic_partitions) == (3, None, None)
 
@@ -100,7 +100,7 @@ def test_what_a_refusal_means(error: Exception, meaning: str) -> None:
     member = joined(0)
     assert member.on_coordinator_error(error) == meaning  # type: ignore[arg-type]
     if meaning == "lost":
-        assert member.owned == [] and not member.stable and member.build_heartbeat_request().topic_partitions == []
+        assert member.owned == [] and not member.has_joined and member.build_heartbeat_request().topic_partitions == []
     else:
         assert member.owned == tps(0)
 

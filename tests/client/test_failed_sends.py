@@ -219,7 +219,7 @@ def test_the_failures_of_an_unflushed_producer_take_bounded_memory(monkeypatch):
         for number in range(1000):
             noted.add("a", ValueError(number), 2)
         assert len(noted._kept) <= 10
-        noted.raise_unseen()
+        noted.raise_unseen_error()
 
     with pytest.raises(ValueError) as raised:
         asyncio.run(main())

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from logeion.client import instance
-from logeion.client.settings import cluster_settings
+from logeion.client.settings import to_cluster_arguments
 from logeion.errors import ConfigError
 
 
@@ -27,9 +27,9 @@ def test_the_doctest_holds() -> None:
 
 def test_the_runners_id_counts_only_in_an_instance_and_its_brokers_everywhere(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(instance.BOOTSTRAP, "127.0.0.1:1")
-    assert (cluster_settings({})[0], instance.own_id("tx")) == ("127.0.0.1:1", "tx")
+    assert (to_cluster_arguments({})[0], instance.own_id("tx")) == ("127.0.0.1:1", "tx")
     monkeypatch.setenv(instance.INSTANCE, "pay.a.1")
-    assert (cluster_settings({})[0], instance.own_id(instance.own_id("tx"))) == ("127.0.0.1:1", "tx.pay.a.1")
+    assert (to_cluster_arguments({})[0], instance.own_id(instance.own_id("tx"))) == ("127.0.0.1:1", "tx.pay.a.1")
 
 
 def test_the_members_of_one_group_take_the_lowest_free_numbers(folder: Path) -> None:

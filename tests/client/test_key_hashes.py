@@ -16,7 +16,7 @@ from logeion.client import partitioner
 def test_each_kind_of_key_has_kafkas_partition(library: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if not library:
         monkeypatch.setitem(sys.modules, "murmurhash2", None)
-        monkeypatch.setattr(partitioner, "_hash", partitioner._fastest_hash())
+        monkeypatch.setattr(partitioner, "_hash", partitioner._load_fastest_murmur2())
     kinds: list[Any] = [bytes, bytearray, memoryview, type("Key", (bytes,), {})]
     for size in (*range(70), 10_001):
         for key in (random.Random(size).randbytes(size), b"\xff" * size, bytes(size)):

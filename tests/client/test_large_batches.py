@@ -59,7 +59,7 @@ def deliver(acc: Accumulator, broker: SmallPartition, fates: str = "") -> None:
         if acc.needs_producer_id:
             acc.set_producer_id(ids, 0)
             ids += 1
-        acc.close_batches(0.0, flush=True)
+        acc.close_lingered_batches(0.0, flush=True)
         batch = acc.take_next_batch(SLOT, 0.0)
         if batch is not None:
             data, chosen = acc.serialize_batch(batch), next(fate, "s")
@@ -71,7 +71,7 @@ def deliver(acc: Accumulator, broker: SmallPartition, fates: str = "") -> None:
                 acc.retry_or_fail_batch(landed, result, 0.0, 0.0)
             else:
                 acc.on_batch_acknowledged(landed, result)
-        if acc.empty:
+        if acc.is_empty:
             return
     raise AssertionError("it does not come to an end")
 
@@ -128,7 +128,7 @@ def test_what_comes_later_is_not_made_too_large_again() -> None:
 def test_a_batch_that_may_have_been_written_is_sent_whole_and_its_parts_not_under_another_epoch() -> None:
     acc = accumulator(batch_bytes=1000)
     (first, second) = deliveries(acc, [b"a", b"b"])
-    acc.close_batches(0.0, flush=True)
+    acc.close_lingered_batches(0.0, flush=True)
     whole = acc.take_next_batch(SLOT, 0.0)
     assert whole is not None
     acc.retry_or_fail_batch(whole, ConnectionLostError("lost"), 0.0, 0.0)

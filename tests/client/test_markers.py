@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from logeion import TopicPartition
 from logeion.client.answers import Piece
 from logeion.client.positions import Position
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.records import Record, build_batch
 from tests.client.transactions import committed, member
 from tests.harness.in_process import run
@@ -43,7 +43,7 @@ def test_a_commit_passes_markers_but_no_unfinished_record_and_never_goes_back(st
 
 @given(st.lists(st.sampled_from(["record", "marker", "marker", "marker", "election"]), max_size=30), st.integers(0, 77))
 def test_runs_of_markers_hide_no_record_and_no_change_of_the_leader(steps, cut):
-    marker = build_marker(1, 0, commit=True, coordinator_epoch=0, timestamp=0)
+    marker = build_txn_marker_batch(1, 0, commit=True, coordinator_epoch=0, timestamp=0)
     steps, data, epochs = ["marker", *steps], bytearray(), []
     for offset, step in enumerate(steps):
         batch = bytearray(build_batch([Record(0, 0, None, b"")]) if step == "record" else marker)

@@ -44,11 +44,11 @@ def test_questions_about_a_group_find_its_new_coordinator_when_the_old_one_is_go
         cluster = FakeCluster(a=1)
         cluster.committed = {A0: 7}
         groups = GroupOffsets(cluster)
-        assert await groups.offsets("g") == {A0: 7}
+        assert await groups.fetch_offsets("g") == {A0: 7}
         gone(cluster, 1)
         cluster.coordinator = 2
         began = waiting_clock.now()
-        assert await groups.offsets("g") == {A0: 7}
+        assert await groups.fetch_offsets("g") == {A0: 7}
         assert waiting_clock.now() - began < 2.0
 
     run(work())

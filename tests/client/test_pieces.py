@@ -55,7 +55,7 @@ def in_pieces(position, most, form=RAW):
             continue
         while records:
             offset = records.offset
-            records.decode(run := deque(), most)
+            records.decode_into(run := deque(), most)
             assert run[0].offset == offset and len(run) <= most
             found += run
     assert position.buffered == 0
@@ -240,12 +240,12 @@ def test_an_interrupt_in_the_decoder_loses_no_record():
 def test_only_one_thread_loads_the_compiled_decoder(monkeypatch):
     def load_beside_another_thread():
         if load.call_count == 1:
-            (other := threading.Thread(target=answers.prepare_decoder, args=[2**20])).start()
+            (other := threading.Thread(target=answers.load_compiled_decoder_if_large, args=[2**20])).start()
             other.join()
 
     monkeypatch.setattr(answers, "_first_load", threading.Lock())
     with mock.patch("logeion.builds.load_decoder", side_effect=load_beside_another_thread) as load:
-        answers.prepare_decoder(2**20)
+        answers.load_compiled_decoder_if_large(2**20)
     assert load.call_count == 1
 
 

@@ -64,7 +64,7 @@ class FakeBroker:
         self.metadata.apply_response(heard(self.partitions), everything=True)
 
     async def topic(self, name: str, *, auto_create: bool = False) -> object:
-        return self.metadata.topic(name)
+        return self.metadata.require_topic(name)
 
     async def retrying(self, attempt: Callable[[], Awaitable[Any]], *, what: str, deadline_s: float) -> Any:
         return await attempt()
@@ -253,7 +253,7 @@ def test_a_batch_that_cannot_be_encoded_fails_alone(
     assert broker.values() == [b"good"] and "no room to compress" in caplog.text
 
 
-@pytest.mark.parametrize("where", ["send", "leader", "call"])
+@pytest.mark.parametrize("where", ["send", "leader_id", "call"])
 def test_a_defect_in_the_sender_fails_what_waits_and_refuses_what_comes(
     where: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -262,7 +262,7 @@ def test_a_defect_in_the_sender_fails_what_waits_and_refuses_what_comes(
     def broken(*_: object, **__: object) -> Any:
         raise KeyError("a defect")
 
-    monkeypatch.setattr(broker.metadata if where == "leader" else broker, where, broken)
+    monkeypatch.setattr(broker.metadata if where == "leader_id" else broker, where, broken)
 
     async def work() -> None:
         async with broker.started(linger_ms=0) as producer:
@@ -372,7 +372,7 @@ def test_a_send_does_not_overtake_one_that_waits_for_metadata(monkeypatch: pytes
 
         async def topic(name: str, *, auto_create: bool = False) -> object:
             await next(waiting).wait()
-            return broker.metadata.topic(name)
+            return broker.metadata.require_topic(name)
 
         monkeypatch.setattr(broker, "topic", topic)
         async with broker.started(linger_ms=0, max_block_ms=10) as producer:
@@ -509,15 +509,15 @@ def test_a_full_batch_leaves_no_straggler_behind() -> None:
 
 
 def test_producers_do_not_all_begin_at_the_same_partition() -> None:
-    assert {Sticky().partition("t", 3) for _ in range(200)} == {0, 1, 2}
+    assert {Sticky().current_partition("t", 3) for _ in range(200)} == {0, 1, 2}
     sticky = Sticky(lambda count: count - 1)
-    assert [sticky.partition("t", 3) for _ in range(3)] == [2, 2, 2]
+    assert [sticky.current_partition("t", 3) for _ in range(3)] == [2, 2, 2]
     sticky.on_batch_closed("t", 2, 3)
     sticky.on_batch_closed("t", 2, 3)
-    assert sticky.partition("t", 3) == 0
-    assert sticky.partition("t", 1) == 0, "a topic made anew with fewer partitions"
+    assert sticky.current_partition("t", 3) == 0
+    assert sticky.current_partition("t", 1) == 0, "a topic made anew with fewer partitions"
     sticky.on_batch_closed("t", 0, 1)
-    assert sticky.partition("t", 1) == 0
+    assert sticky.current_partition("t", 1) == 0
 
 
 def test_records_without_a_key_avoid_partitions_without_a_leader() -> None:
@@ -525,12 +525,12 @@ def test_records_without_a_key_avoid_partitions_without_a_leader() -> None:
     metadata.apply_response(heard(4, leaderless=[1, 2]), everything=True)
     placement = Placement(metadata, "murmur2", Sticky(lambda _: 0))
     count = placement.track_topic("t")
-    assert placement.sticky.partition("t", count) == 0
+    assert placement.sticky.current_partition("t", count) == 0
     placement.on_batch_closed(("t", 0))
-    assert placement.sticky.partition("t", count) == 3
+    assert placement.sticky.current_partition("t", count) == 3
     metadata.apply_response(heard(4, leaderless=range(4)), everything=True)
     placement.on_batch_closed(("t", 3))
-    assert placement.sticky.partition("t", count) == 0
+    assert placement.sticky.current_partition("t", count) == 0
 
 
 def test_an_unknown_partitioner_is_refused() -> None:

@@ -202,7 +202,7 @@ async def test_waiting_commits_are_merged_and_have_a_deadline():
     for offsets, merge in (({A0: 2, A1: 2}, True), ({A0: 3}, True), ({A0: 0}, False), ({A0: 4}, True)):
         commits.queue_commit(offsets, 3600, merge=merge)
     answers.set()
-    await commits.wait()
+    await commits.wait_for_pending()
     assert sent == [{A0: 1}, {A0: 3, A1: 2}, {A0: 0}, {A0: 4}]
 
 

@@ -239,5 +239,5 @@ def test_an_argument_and_a_profile_go_before_the_environment_which_errors_name(b
 def test_a_misspelled_variable_is_named(monkeypatch, caplog):
     monkeypatch.delenv("LOGEION_BOOTSTRAP", raising=False)
     monkeypatch.setenv("LOGEION_BOOTSTRAP_SERVERS", "127.0.0.1:1")
-    assert settings.cluster_settings({})[0] == "localhost:9092"
+    assert settings.to_cluster_arguments({})[0] == "localhost:9092"
     assert "LOGEION_BOOTSTRAP_SERVERS in the environment is not read" in caplog.text

@@ -23,7 +23,7 @@ from logeion.client.net.retries import backoff_s, retry_advice
 from logeion.client.partitioner import by_murmur2, murmur2
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.producer.record_bytes import Encoded, validate_headers
-from logeion.client.settings import ProducerSettings, cluster_settings, validate_settings
+from logeion.client.settings import ProducerSettings, to_cluster_arguments, validate_settings
 from logeion.wire import apis
 from logeion.wire.batch import check_produced
 from logeion.wire.records import Record, build_batch, read_records
@@ -95,7 +95,7 @@ def test_any_text_is_addresses_or_refused(text: str) -> None:
 @pytest.mark.parametrize("given", [9092, None, [9092], b"a:1", ("a", 9092), [("a", 9092)]])
 def test_bootstrap_servers_of_another_type_are_refused(given: Any) -> None:
     with pytest.raises(errors.ConfigError, match=r"write 'host:port'"):
-        cluster_settings({"bootstrap_servers": given})
+        to_cluster_arguments({"bootstrap_servers": given})
 
 
 @pytest.mark.parametrize("value", ["5", None, float("nan"), True, [5]])
@@ -157,7 +157,7 @@ def test_a_fetch_that_begins_inside_a_batch_and_ends_inside_another_gives_what_w
     assert position.next_fetch == 10 and not position.fetchable
     records, freed = position.take(Piece())
     assert [record.offset for record in records] == [3, 4, 5, 6, 7]
-    assert freed == len(whole) and position.finished
+    assert freed == len(whole) and position.has_reached_stop_offset
 
 
 def test_an_older_leader_epoch_never_replaces_a_newer_one() -> None:
@@ -171,12 +171,12 @@ def test_an_older_leader_epoch_never_replaces_a_newer_one() -> None:
     known = Metadata()
     known.apply_response(heard(2, 5), everything=True)
     known.apply_response(heard(1, 4), everything=True)
-    assert known.leader("t", 0) == 2
+    assert known.leader_id("t", 0) == 2
     known.apply_response(heard(-1, 6), everything=True)
     with pytest.raises(errors.LeaderNotAvailableError):
-        known.leader("t", 0)
+        known.leader_id("t", 0)
     with pytest.raises(errors.UnknownTopicOrPartitionError, match="partitions 0 to 0, but no partition 7"):
-        known.leader("t", 7)
+        known.leader_id("t", 7)
 
 
 def test_the_retry_rule_tells_temporary_from_final_and_done_from_unknown() -> None:

@@ -130,7 +130,7 @@ def test_a_burst_ends_early(cause: str) -> None:
     if cause == "ask":
         machine.add_job_waiter(60)
     elif cause == "stop":
-        machine.stop()
+        machine.stop_fetching()
     assert machine.take_job_in_burst(now) is None and acks(only(machine, now))[0] == (0, 0, ACK_ACCEPT)
 
 
@@ -188,7 +188,7 @@ def test_a_stop_releases_only_the_jobs_that_the_program_never_got_as_unstarted()
     machine, (failed, _, unread) = running(3, fetched=5)
     machine.end_job(failed, ACK_RELEASE, 1)
     machine.release_undelivered_job(unread)
-    machine.stop()
+    machine.stop_fetching()
     flight = only(machine, 1)
     assert acks(flight) == [(0, 0, ACK_RELEASE), (2, 4, ACK_RELEASE)] and unstarted(flight) == [False, True]
     assert machine.running_count == 1
@@ -202,7 +202,7 @@ def test_the_jobs_of_a_fetch_that_ends_after_the_close_are_released_before_the_s
     flight = only(machine, 1)
     assert acks(flight) == [(0, 1, ACK_RELEASE)] and unstarted(flight) == [True]
     machine.on_request_failed(flight, ConnectionLostError("gone"), 2)
-    assert machine.closed and not machine.drain_events().warnings
+    assert machine.all_sessions_closed and not machine.drain_events().warnings
 
 
 def test_a_fetch_waits_no_longer_than_the_program() -> None:
@@ -282,10 +282,15 @@ def test_closing_waits_for_the_outcomes_and_reports_those_that_stay_unanswered()
     machine.end_job(first, ACK_ACCEPT, 1)
     machine.close()
     answer(machine, only(machine, 1), 1)
-    assert only(machine, 1).request.share_session_epoch == apis.CLOSE_SHARE_SESSION and not machine.closed
+    assert only(machine, 1).request.share_session_epoch == apis.CLOSE_SHARE_SESSION and not machine.all_sessions_closed
     machine.end_job(second, ACK_ACCEPT, 1)
     machine.abandon_sessions()
-    assert machine.closed and first.error is None and second.settled and len(machine.drain_events().warnings) == 1
+    assert (
+        machine.all_sessions_closed
+        and first.error is None
+        and second.settled
+        and len(machine.drain_events().warnings) == 1
+    )
 
 
 @settings(max_examples=60)

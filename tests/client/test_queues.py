@@ -256,7 +256,7 @@ def test_a_burst_needs_no_other_thread_and_obeys_decode_policy_receipts_and_stop
 
     with client.queue(logeion.Topic(name, value=Noted, on_decode_error="skip"), group=name, max_jobs=20) as queue:
         queue.run(work)
-    assert done == [*range(5), *range(6, 13)] and telemetry.CONSUMED.read()[name, name] == 13
+    assert done == [*range(5), *range(6, 13)] and telemetry.CONSUMED.read_samples()[name, name] == 13
     with client.queue(name, group=name, max_jobs=20) as queue:
         rest = [next_job(queue) for _ in range(7)]
     assert [job.offset for job in rest] == list(range(13, 20))

@@ -105,7 +105,7 @@ def test_librdkafkas_ways_to_trust_a_broker_are_obeyed(broker, tmp_path, monkeyp
 def test_the_enabled_protocols_set_the_oldest_version():
     for versions, oldest in (("TLSv1.3", ssl.TLSVersion.TLSv1_3), ("TLSv1.2,TLSv1.3", ssl.TLSVersion.TLSv1_2)):
         settings = validate_settings(ClientSettings, {"security_protocol": "SSL"}, {"ssl.enabled.protocols": versions})
-        assert security_from_settings(settings).tls.minimum_version == oldest
+        assert security_from_settings(settings).current_tls_context.minimum_version == oldest
 
 
 @pytest.mark.parametrize(("start", "said"), [("feedfeed00000002", "`keytool"), ("3082040002010330", "is damaged")])

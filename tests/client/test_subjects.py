@@ -18,8 +18,8 @@ import pytest
 
 import logeion
 from logeion import Topic, streams
-from logeion.client.codecs import SchemaDefinition, schema_codec
-from logeion.client.codecs.avro_units import changed_units
+from logeion.client.codecs import SchemaDefinition, create_schema_codec
+from logeion.client.codecs.avro_units import describe_unit_changes
 from logeion.testing import Registry
 from tests.client.fronts import front_of
 from tests.client.test_registry import publish, values
@@ -64,8 +64,8 @@ def avro(schema: Any) -> SchemaDefinition:
 
 
 def rewritten(kind: Any, value: Any, schema: Any) -> bytes:
-    codec = schema_codec(kind, "avro")
-    return (codec.build_rewriter(avro(schema)).rewrite or bytes)(codec.encode(value))
+    codec = create_schema_codec(kind, "avro")
+    return (codec.build_payload_converter(avro(schema)).rewrite or bytes)(codec.encode(value))
 
 
 @pytest.mark.parametrize(
@@ -139,19 +139,19 @@ def varied(schema: Any, rng: random.Random) -> Any:
 def test_generated_classes_come_back_from_other_schemas() -> None:
     for rng in map(random.Random, range(200)):
         spec = Classes(rng).spec()
-        codec, value = schema_codec(built(spec), "avro"), value_of(spec, rng)
+        codec, value = create_schema_codec(built(spec), "avro"), value_of(spec, rng)
         schema = varied(json.loads(codec.source.text), rng)
         assert plain(codec.build_decoder(avro(schema))(rewritten(built(spec), value, schema))) == plain(value)
-        assert not changed_units(codec.source, codec.source)
+        assert not describe_unit_changes(codec.source, codec.source)
 
 
 def test_a_changed_unit_is_found_at_any_depth() -> None:
     theirs = {"type": "map", "values": ["null", record("Payment", amount=["null", CENTS], at="long")]}
-    assert changed_units(avro(theirs), schema_codec(dict[str, Payment], "avro").source) == [
+    assert describe_unit_changes(avro(theirs), create_schema_codec(dict[str, Payment], "avro").source) == [
         "[].at from long to timestamp-micros",
         "[].amount from a decimal with scale 2 to a decimal with scale 9",
     ]
-    assert not changed_units(avro(CENTS), avro(["null", CENTS | {"precision": 12}]))
+    assert not describe_unit_changes(avro(CENTS), avro(["null", CENTS | {"precision": 12}]))
 
 
 @pytest.fixture

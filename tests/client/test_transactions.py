@@ -239,7 +239,7 @@ def test_an_expelled_member_commits_nothing_although_no_offset_moved(
         """The member's task stands still, as in a frozen process, and the coordinator removes the member."""
         member._task.cancel()
         before = copy.deepcopy(member._membership)
-        await member._leave()
+        await member._leave_group()
         member._membership = before
         if noticed != "never":
             member._mark_expelled("a test")

@@ -17,7 +17,7 @@ from logeion.log.batches.copies import STEP_BATCHES
 from logeion.wire import apis, errors
 from logeion.wire.batch import iter_headers
 from logeion.wire.copies import ASK, MARK, MIRROR_VERSION, RESTORE
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.records import Record, build_batch
 from tests.harness.broker import Broker, running_broker
 from tests.harness.cluster import running_cluster
@@ -142,7 +142,7 @@ def test_a_client_waits_until_the_leaders_know_the_mark(broker: Broker, admin: l
 def test_the_next_leader_has_the_copy_and_aborts_what_is_open(tmp_path: Path) -> None:
     batches = [transactional(FAR + producer, producer) for producer in range(3)]
     for producer in (0, 1):
-        marker = build_marker(producer, 0, commit=bool(producer), coordinator_epoch=9, timestamp=1_000)
+        marker = build_txn_marker_batch(producer, 0, commit=bool(producer), coordinator_epoch=9, timestamp=1_000)
         batches.append(at(FAR + 5 + producer, marker))
     with running_cluster(tmp_path) as cluster, logeion.Admin(bootstrap_servers=cluster.bootstrap) as admin:
         topic_id = marked_topic(admin, "t")

@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
@@ -98,7 +98,7 @@ def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp
         restored(cluster, sound)
         assert read(cluster) == VALUES
         for node in cluster.nodes:
-            assert verify(cluster.folder_of(node, KEY)).problems == []
+            assert verify_log_directory(cluster.folder_of(node, KEY)).problems == []
             assert f"the replica of {KEY} on node {node} is damaged" in cluster.log_tail(5_000)
         assert metric(cluster, 1, "damage_found_total") == metric(cluster, 1, "replicas_restored_total") == 1
         assert 0 < metric(cluster, 1, "repair_bytes_total") < 50_000

@@ -9,8 +9,8 @@ import signal
 import pytest
 from click.testing import CliRunner
 
-from logeion.cli.kit.admin_http import find_nodes
-from logeion.cli.kit.common import run_client
+from logeion.cli.kit.admin_http import discover_admin_nodes
+from logeion.cli.kit.common import run_with_cluster_client
 from logeion.cli.lifecycle import job
 from logeion.cli.main import cli
 from logeion.client.admin.admin import Admin
@@ -43,7 +43,7 @@ def test_a_node_that_has_just_died_is_decommissioned(tmp_path, monkeypatch, mome
         if moment == "before the command":
             nodes.kill(2)
         else:
-            monkeypatch.setattr(job, "confirm", lambda *_, **__: nodes.kill(2))
+            monkeypatch.setattr(job, "confirm_or_abort", lambda *_, **__: nodes.kill(2))
         assert "decommissioned node 2" in run(nodes, "cluster decommission 2 -y")
         until(lambda: [row["node"] for row in nodes.json("cluster", "nodes")] == [1], 20, "node 1 alone")
 
@@ -57,7 +57,7 @@ def test_a_silent_node_is_decommissioned_once_it_is_fenced(tmp_path):
 
 def test_a_silent_node_that_stays_listed_is_not_decommissioned(tmp_path, monkeypatch):
     with served(tmp_path, "ab", "[controller]\nsession_ms = 600000") as nodes:
-        monkeypatch.setattr(job, "confirm", lambda *_, **__: freeze(nodes, 2))
+        monkeypatch.setattr(job, "confirm_or_abort", lambda *_, **__: freeze(nodes, 2))
         assert "cannot stop node 2" in run(nodes, "cluster decommission 2 -y --timeout 4", fails=True)
         assert nodes.listener(2) in run(nodes, "cluster decommission 2 -y --timeout 4", fails=True)
         nodes.destroy()
@@ -66,7 +66,7 @@ def test_a_silent_node_that_stays_listed_is_not_decommissioned(tmp_path, monkeyp
 def test_a_refused_connection_does_not_end_the_search_for_an_admin_port(tmp_path):
     with served(tmp_path, "ab") as nodes:
         nodes.kill(2)
-        assert [found.node for found in find_nodes(nodes.bootstrap, 30, patience_s=0)] == [1]
+        assert [found.node for found in discover_admin_nodes(nodes.bootstrap, 30, patience_s=0)] == [1]
 
 
 def test_work_begins_once_more_if_its_broker_leaves_after_the_deadline(tmp_path):
@@ -81,7 +81,7 @@ def test_work_begins_once_more_if_its_broker_leaves_after_the_deadline(tmp_path)
         return await retry_if_broker_leaves(cluster, wait_for_node_2)
 
     with served(tmp_path, "ab") as nodes:
-        assert run_client(nodes.bootstrap, 30, work) == [1]
+        assert run_with_cluster_client(nodes.bootstrap, 30, work) == [1]
 
 
 def test_settings_change_although_the_first_node_has_just_died(tmp_path):
@@ -104,5 +104,5 @@ def test_a_throttle_is_set_although_the_controller_has_just_died(tmp_path, in_th
         return f"0:{old}"
 
     with served(tmp_path, "abc", voters=3) as nodes:
-        throttled = run_client(nodes.bootstrap, 30, work)
+        throttled = run_with_cluster_client(nodes.bootstrap, 30, work)
         until(lambda: throttled in run(nodes, "topic config orders"), 20, LEADERS)

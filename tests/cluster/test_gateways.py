@@ -163,8 +163,8 @@ def test_the_default_follows_cores_and_memory(
     monkeypatch.setattr(host, "cpu_and_memory_limits", lambda: (cores, gib << 30 or None))
     for portable in (False, True):
         monkeypatch.setattr(host, "PORTABLE", portable)
-        assert Config().with_gateways(nodes).node.gateways == (1 if portable else gateways)
-        assert Config(node=NodeSection(gateways=11)).with_gateways(nodes).node.gateways == 11
+        assert Config().with_gateway_count(nodes).node.gateways == (1 if portable else gateways)
+        assert Config(node=NodeSection(gateways=11)).with_gateway_count(nodes).node.gateways == 11
 
 
 @pytest.mark.second_tier

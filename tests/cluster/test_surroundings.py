@@ -93,7 +93,7 @@ def test_a_node_does_not_wait_for_a_reader_that_does_not_read(piped: Piped) -> N
 @pytest.mark.parametrize("streams", [">&- 2>&-", ">/dev/full 2>&1"])
 def test_a_node_runs_without_streams(tmp_path: Path, streams: str) -> None:
     broker = Broker(tmp_path)
-    broker.launch(["bash", "-c", f'exec "$@" <&- {streams}', "bash", *broker.up_command()])
+    broker.launch(["bash", "-c", f'exec "$@" <&- {streams}', "bash", *broker.build_up_command()])
     try:
         broker.must_get_ready()
         assert broker.serves()
@@ -239,7 +239,7 @@ def test_a_node_that_waits_for_its_voters_stops_without_a_word_of_errors(tmp_pat
         f'[cluster]\nvoters = {json.dumps(voters)}\nsecret_file = "{tmp_path}/secret"\n'
     )
     node = Command(tmp_path)
-    node.launch(node.serve_command(tmp_path / "node.toml"))
+    node.launch(node.build_serve_command(tmp_path / "node.toml"))
     try:
         until(lambda: "controller serves" in node.log.read_text(), READY_S, "it waits for its voters")
         assert node.stop() == 0

@@ -60,7 +60,7 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
     assert [node["node"] for node in nodes] == [1, 2, 3]
     ports = [int(node["listeners"][0].rpartition(":")[2]) for node in nodes]
     assert ports == list(range(ports[0], ports[0] + NODES)), "a row"
-    assert several.listeners() == [address for node in nodes for address in node["listeners"]]
+    assert several.read_listener_addresses() == [address for node in nodes for address in node["listeners"]]
     for node in nodes:
         assert all(map(serves, node["listeners"]))
         assert psutil.Process(node["pid"]).ppid() == several.pid
@@ -86,7 +86,11 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
 
 def test_without_a_ready_file_the_log_begins_after_the_overview(several: Several) -> None:
     several.launch(
-        [word for word in several.up_command(*several.flags) if word not in ("--ready-file", str(several.ready_file))]
+        [
+            word
+            for word in several.build_up_command(*several.flags)
+            if word not in ("--ready-file", str(several.ready_file))
+        ]
     )
     screen = until(lambda: several.said() if "topic describe" in several.said() else None, READY_S, "the screen")
     [line] = [line for line in screen.partition("nodes ready")[0].splitlines() if " INFO " in line]
@@ -98,7 +102,7 @@ def test_without_a_ready_file_the_log_begins_after_the_overview(several: Several
 def test_ctrl_c_at_a_terminal_reaches_all_processes_and_ends_in_order(several: Several) -> None:
     terminal, theirs = pty.openpty()
     several.launch(
-        several.up_command(*several.flags), stdin=theirs, stdout=theirs, preexec_fn=lambda: os.login_tty(theirs)
+        several.build_up_command(*several.flags), stdin=theirs, stdout=theirs, preexec_fn=lambda: os.login_tty(theirs)
     )
     os.close(theirs)
     screen = read_until(terminal, b"topic describe")

@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.actors.lanes.port_file import PortFile
-from logeion.actors.node.http.access import open_guard
-from logeion.actors.settings.loading import load
+from logeion.actors.node.http.access import create_guard_and_save_tokens
+from logeion.actors.settings.loading import load_config
 from logeion.console import tokens
 from logeion.console.access import Guard, Need
 from logeion.console.app import create_app
@@ -75,7 +75,7 @@ def test_a_change_needs_a_post_with_the_token_and_a_small_valid_body() -> None:
 
 def guard_of(directory: Path, settings: dict[str, object] | None = None) -> Guard:
     directory.mkdir(exist_ok=True)
-    return open_guard(load(flags=settings).config, directory)
+    return create_guard_and_save_tokens(load_config(flags=settings).config, directory)
 
 
 def test_a_single_node_keeps_its_own_token_from_other_users(tmp_path: Path) -> None:
@@ -114,7 +114,9 @@ def test_a_command_sends_a_token_only_to_the_node_of_its_file(tmp_path: Path, mo
     token = guard_of(tmp_path).token
     (tmp_path / "run").mkdir()
     PortFile(tmp_path / "run" / "admin-port", shared=False).save_port(9644)
-    assert tokens.find_token(str(tmp_path), "127.0.0.1", 9644) == token
+    assert tokens.find_admin_token(str(tmp_path), "127.0.0.1", 9644) == token
     assert (
-        tokens.find_token(str(tmp_path), "127.0.0.1", 9645) == tokens.find_token(str(tmp_path), "localhost", 9644) == ""
+        tokens.find_admin_token(str(tmp_path), "127.0.0.1", 9645)
+        == tokens.find_admin_token(str(tmp_path), "localhost", 9644)
+        == ""
     )

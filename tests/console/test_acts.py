@@ -17,7 +17,7 @@ import pytest
 from logeion import Acl, TopicPartition
 from logeion.client.admin.throttling import FOLLOWERS, RATES
 from logeion.console import tokens
-from logeion.schemas import parse
+from logeion.schemas import parse_schema
 from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire import apis
 from tests.console.users import PASSWORD, WITHIN_S, Users, whole, with_users
@@ -308,7 +308,7 @@ def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http
     schema = record("Order", "id")
     named, encode = (
         encode_schema_prefix(users.registry().register("orders", schema)["id"]),
-        parse("AVRO", schema).encode,
+        parse_schema("AVRO", schema).encode,
     )
     until(lambda: http.get("/api/subject?name=orders").status_code == 200, WITHIN_S)
     values = [b'{"id": 7}', b'{"id": 8}', named + encode({"id": 7}), named + encode({"id": 8}), bytes(9), b"7"]

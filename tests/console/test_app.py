@@ -27,7 +27,7 @@ class SomeNode:
         self.node = 1
         self.reasons = list(reasons)
 
-    def actors(self) -> list[ActorRow]:
+    def local_actors(self) -> list[ActorRow]:
         return [ROW]
 
     def not_ready_reasons(self) -> list[str]:
@@ -47,7 +47,7 @@ class SomeNode:
             reassigning=[],
         )
 
-    def metrics(self) -> list[Metric]:
+    def node_metrics(self) -> list[Metric]:
         return [Metric("mine", "gauge", "one", [({}, 1)])]
 
     def cluster_metrics(self) -> list[Metric]:

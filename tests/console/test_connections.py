@@ -14,7 +14,7 @@ from starlette.applications import Starlette
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from logeion.actors.lanes.tls import http_context
+from logeion.actors.lanes.tls import admin_http_ssl_context
 from logeion.actors.node.http import connections
 from logeion.actors.node.http import routes as http_routes
 from logeion.actors.node.http.server import AdminPort
@@ -54,7 +54,7 @@ async def admin_port(folder: Path, tls: bool, **limits: float) -> AsyncIterator[
 
     app = Starlette(routes=[Route("/", Response()), Route("/slow", slow), Route("/endless", endless)])
     config = Config(http=HttpSection(cert_file=f"{folder}/node.pem", key_file=f"{folder}/node.key"))
-    port = AdminPort(["127.0.0.1"], 0, http_context(config) if tls else None)
+    port = AdminPort(["127.0.0.1"], 0, admin_http_ssl_context(config) if tls else None)
     with pytest.MonkeyPatch.context() as patch, contextlib.closing(port):
         patch.setattr(http_routes, "build_application", lambda *_: app)
         for name, value in limits.items():

@@ -24,6 +24,6 @@ def test_a_download_waits_for_the_registry_or_goes_on_with_a_warning(monkeypatch
     lines = [download.Line(b"raw\n", None, []), download.Line(b"decoded\n", None, [PART])]
     kafka = MagicMock(run=AsyncMock(side_effect=[lines, lines, None]))
     kafka.schemas.find_values_without_field = AsyncMock(return_value=set())
-    kafka.schemas.find_text = AsyncMock(side_effect=[HttpError(503, "no answer"), {PART}, {PART}])
+    kafka.schemas.parts_containing_text = AsyncMock(side_effect=[HttpError(503, "no answer"), {PART}, {PART}])
     assert asyncio.run(read_pieces()) == [piece, piece]
     assert caplog.text.count("may miss records") == (0 if patience_s else 1)

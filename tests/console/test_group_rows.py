@@ -58,7 +58,7 @@ def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic) -> N
 
     def lags() -> dict[str, int]:
         token = tokens.read_token_file(Path(node["token_file"]))
-        answer = http_client.request(str(node["admin"][0]), f"/api/groups?topic={topic}", 30, token=token)
+        answer = http_client.send_http_request(str(node["admin"][0]), f"/api/groups?topic={topic}", 30, token=token)
         return {row["name"]: row["lag"] for row in json.loads(answer.body)["rows"]}
 
     until(lambda: lags() == {groups[0]: 1, groups[1]: 0}, 60, lags)

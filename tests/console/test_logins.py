@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.node.http.logins import password_mechanisms
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.loading import load_config
 from logeion.console import logins
 from logeion.console.access import Guard
 from logeion.console.logins import Attempts, Login, Logins
@@ -90,4 +90,4 @@ def test_a_password_counts_only_where_a_listener_takes_it_alone(
     listener: dict[str, Any], mechanisms: list[str]
 ) -> None:
     environment = {"LOGEION_LISTENERS__MORE": json.dumps([listener | {"port": 9093}])}
-    assert password_mechanisms(load(environment=environment).config) == mechanisms
+    assert password_mechanisms(load_config(environment=environment).config) == mechanisms

@@ -20,7 +20,7 @@ from logeion import Acl, TopicPartition
 from logeion.client.admin.group_lock import GroupLock
 from logeion.console.jobs import ORDERS_PREFIX, STATUS_PREFIX
 from logeion.errors import KafkaError, UnknownTopicOrPartitionError
-from logeion.schemas import parse
+from logeion.schemas import parse_schema
 from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire import apis
 from logeion.wire.mirrors import MirrorDefinition, Secrets, Source
@@ -82,7 +82,7 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
             producer.send(f"{STATUS_PREFIX}ours", report, b"a/b", partition=0, timestamp_ms=later_ms)
             # Only the schema of the other topic could show this record's field.
             producer.send(
-                "ours", encode_schema_prefix(ids["secret"]) + parse("AVRO", record("R", "x")).encode({"x": 1})
+                "ours", encode_schema_prefix(ids["secret"]) + parse_schema("AVRO", record("R", "x")).encode({"x": 1})
             )
         # The mirror never connects, because its TLS file cannot be loaded.
         standby = MirrorDefinition(name="standby", source=Source("127.0.0.1:1", "SSL"))

@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 import logeion
-from logeion.schemas import parse
+from logeion.schemas import parse_schema
 from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.testing.clusters import Cluster
 from tests.console.pages import MARKUP, click, row
@@ -34,7 +34,7 @@ def schema(*more: dict[str, object]) -> str:
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running(tmp_path_factory.mktemp("schemas"), nodes=2, settings={"registry.port": "0"}) as cluster:
-        rest, encode = Rest(cluster.registry_url(1)), parse("AVRO", schema()).encode
+        rest, encode = Rest(cluster.registry_url(1)), parse_schema("AVRO", schema()).encode
         first = rest.register("orders-value", schema())
         rest.register("orders-value", schema({"name": "note", "type": "string", "default": MARKUP}))
         rest.register("orders-value", schema({"name": "gift", "type": "boolean", "default": False}))
@@ -88,7 +88,7 @@ def test_search_and_download_match_the_shown_text(nodes: Cluster, text: str, pla
 
 
 def test_a_search_goes_on_until_it_is_stopped_or_finds_something(page: Page, nodes: Cluster) -> None:  # noqa: F811
-    topic, encode = nodes.topic(1), parse("AVRO", schema()).encode
+    topic, encode = nodes.topic(1), parse_schema("AVRO", schema()).encode
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
         for item in ["wanted", *["x" * 700_000] * 33]:
             producer.send(topic, encode_schema_prefix(1) + encode({"item": item}))
@@ -104,7 +104,7 @@ def test_a_search_goes_on_until_it_is_stopped_or_finds_something(page: Page, nod
 
 @pytest.mark.parametrize("order", ["oldest", "newest"])
 def test_the_rounds_and_pages_of_a_search_have_each_match_once(nodes: Cluster, order: str) -> None:
-    topic, encode = nodes.topic(2), parse("AVRO", schema()).encode
+    topic, encode = nodes.topic(2), parse_schema("AVRO", schema()).encode
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
         for number in range(60):
             item = "x" * 200_000 if number % 3 else f"tea {number}"
@@ -142,7 +142,9 @@ def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: 
     nodes.topic(4, name="large")
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
         producer.send(
-            "large", encode_schema_prefix(1) + parse("AVRO", schema()).encode({"item": 600_000 * "a"}), partition=0
+            "large",
+            encode_schema_prefix(1) + parse_schema("AVRO", schema()).encode({"item": 600_000 * "a"}),
+            partition=0,
         )
     (listed,) = until(lambda: get("api/records?topic=large")["records"], 60, "the record")
     assert "too large" in listed["value"]["problem"]

@@ -29,9 +29,9 @@ def test_consoles_share_a_question_and_do_not_wait_for_a_silent_node(monkeypatch
         answers = asyncio.Queue[str]()
         recent = time_slices.Recent(answers.get)
         answers.put_nowait("first")
-        assert await asyncio.gather(recent.get(), recent.get()) == ["first", "first"]
-        assert await recent.get() == "first"
+        assert await asyncio.gather(recent.get_or_refresh(), recent.get_or_refresh()) == ["first", "first"]
+        assert await recent.get_or_refresh() == "first"
         answers.put_nowait("second")
-        assert await recent.get() == "second"
+        assert await recent.get_or_refresh() == "second"
 
     asyncio.run(run())

@@ -71,13 +71,17 @@ def test_the_first_event_creates_its_topic(db, topic, logeion_broker, logeion_cl
 
 
 def test_refused_events_are_not_all_tried_before_another_topic(db, background, topic, logeion_topic, monkeypatch):
-    small, original, tried = logeion_topic(configs={"max.message.bytes": "100"}), publisher.Publisher._publish, []
+    small, original, tried = (
+        logeion_topic(configs={"max.message.bytes": "100"}),
+        publisher.Publisher._publish_and_delete_events,
+        [],
+    )
 
     def publish(self, batch, *arguments):
         tried.append({event.topic for event in batch})
         return original(self, batch, *arguments)
 
-    monkeypatch.setattr(publisher.Publisher, "_publish", publish)
+    monkeypatch.setattr(publisher.Publisher, "_publish_and_delete_events", publish)
     save(db, small, *(f"{number}:x" for number in range(200)))
     save(db, topic, "a:1")
     background(run_relay, db)

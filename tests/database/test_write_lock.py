@@ -12,7 +12,7 @@ from tests.database.conftest import note
 
 def pause_after(schedule, began, locked, ended):
     schedule.on_begin(began)
-    schedule.on_locked(locked)
+    schedule.on_lock_acquired(locked)
     return schedule.on_commit(ended)
 
 
@@ -27,7 +27,7 @@ def test_a_waiting_consumer_joins_the_pause_and_goes_on_first():
     assert pause_after(WriteLockSchedule(), 7.2, 7.2, 8.03) == PAUSE_S
     schedule = WriteLockSchedule()
     schedule.on_begin(6.6)
-    schedule.on_locked(8.05)
+    schedule.on_lock_acquired(8.05)
     assert schedule.must_commit(8.05, 0) and schedule.on_commit(8.08) == pytest.approx(PAUSE_S - 0.08)
 
 

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from logeion import Acl, Client, TopicPartition, aio, connect
 from logeion.cli.backups import archive, cut, refill, restore, shared, source
-from logeion.cli.kit.common import CliError, run_client
+from logeion.cli.kit.common import CliError, run_with_cluster_client
 from logeion.cli.main import cli
 from logeion.client.admin.operations import Operations
 from logeion.client.errors import DeadlineError
@@ -250,7 +250,9 @@ def test_an_unreadable_batch_is_found_before_a_restore_and_can_be_left_out(case:
     good = build_batch([Record(0, int(time.time() * 1000), None, b"one of two")])
     short = pack_batch(dataclasses.replace(read_header(good), count=2, last_offset_delta=1), good[HEADER_SIZE:])
     case.send(b"a")
-    run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), short))
+    run_with_cluster_client(
+        case.bootstrap, 30, lambda to: refill._produce_batch(to, TopicPartition(case.name, 0), short)
+    )
     case.send(b"b")
     case.save()
     assert f"offsets 1 to 2 of {case.name}-0" in run("backup", "verify", case.folder, code=1)
@@ -266,7 +268,9 @@ def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_pa
         leader = nodes.leader(name)
         address, target = nodes.address(leader), leader % 3 + 1
         nodes.kill(target)
-        run_client(address, 60, lambda to: Operations(to).reassign_partitions({TopicPartition(name, 0): [target]}))
+        run_with_cluster_client(
+            address, 60, lambda to: Operations(to).reassign_partitions({TopicPartition(name, 0): [target]})
+        )
         with connect(address) as client:
             until(lambda: len(client.admin.topic(name).partitions[0].replicas) == 2, 30)
             until(lambda: target not in client.admin.cluster().brokers, 30)
@@ -328,7 +332,7 @@ def test_a_lost_answer_doubles_nothing_and_a_foreign_record_is_noticed(
     case.send(b"a")
     case.save()
     renumber(monkeypatch)
-    after_first(monkeypatch, refill, "_produce", lose)
+    after_first(monkeypatch, refill, "_produce_batch", lose)
     case.restore()
     assert case.restored() == [b"a"]
     case.copy += "2"
@@ -344,7 +348,9 @@ def with_gaps(case: Case) -> None:
     """Partition 0 begins inside a batch, has a short and a long gap, and ends with a marker. Partition 1 is emptied."""
     now = int(time.time() * 1000)
     batch = build_batch([Record(0, now, None, b"deleted"), Record(1, now, b"key", b"first", [("h", b"1")])])
-    run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), batch))
+    run_with_cluster_client(
+        case.bootstrap, 30, lambda to: refill._produce_batch(to, TopicPartition(case.name, 0), batch)
+    )
     case.send(b"deleted", b"deleted", partition=1)
     for partition in (0, 1):
         case.admin.delete_records(case.name, partition, partition + 1)
@@ -383,7 +389,7 @@ def test_offsets_are_kept_across_gaps_and_clients_go_on_at_once(case: Case) -> N
 
 @pytest.mark.parametrize("stored", ["padding", "one batch", "all"])
 def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.MonkeyPatch, stored: str) -> None:
-    real, failures = refill.send_copy, [DeadlineError("no answer", "")]
+    real, failures = refill.send_copy_request, [DeadlineError("no answer", "")]
 
     async def failing(to: Any, tp: TopicPartition, batches: bytes, expected: int, start: int, end: int) -> Any:
         if not batches or not failures:
@@ -394,7 +400,7 @@ def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.Monk
 
     with_gaps(case)
     case.save()
-    monkeypatch.setattr(refill, "send_copy", failing)
+    monkeypatch.setattr(refill, "send_copy_request", failing)
     case.restore()
     assert not failures
     assert_same_offsets(case)
@@ -402,11 +408,13 @@ def test_a_copy_goes_on_after_a_lost_answer(case: Case, monkeypatch: pytest.Monk
 
 def test_an_unfinished_topic_takes_no_records_of_clients(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     def pad() -> None:
-        run_client(case.bootstrap, 30, lambda to: refill.send_copy(to, TopicPartition(case.copy, 0), b"", 1, 0, 50))
+        run_with_cluster_client(
+            case.bootstrap, 30, lambda to: refill.send_copy_request(to, TopicPartition(case.copy, 0), b"", 1, 0, 50)
+        )
 
     case.send(b"a" * 400_000, b"b" * 400_000)
     case.save()
-    after_first(monkeypatch, refill, "send_copy", pad)
+    after_first(monkeypatch, refill, "send_copy_request", pad)
     said = case.restore(code=1)
     assert "is unfinished" in said and "ends at offset 50, not 1" in said
     with pytest.raises(PolicyViolationError, match="restore"):
@@ -418,7 +426,9 @@ def test_an_unfinished_topic_takes_no_records_of_clients(case: Case, monkeypatch
 def test_records_that_their_producer_has_numbered_wrongly_are_restored(case: Case) -> None:
     same = [Record(0, int(time.time() * 1000), None, value) for value in (b"a", b"b")]
     batch = build_batch(same, codec=1, last_offset=1)
-    run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), batch))
+    run_with_cluster_client(
+        case.bootstrap, 30, lambda to: refill._produce_batch(to, TopicPartition(case.name, 0), batch)
+    )
     case.save()
     case.restore()
     assert [(record.offset, record.value) for record in records(case.bootstrap, case.copy)] == [(0, b"a"), (1, b"b")]
@@ -466,7 +476,7 @@ def test_a_secured_cluster_comes_back_in_a_new_cluster(tmp_path: Path, kafka_boo
 
     async def configure(broker: SecuredBroker) -> None:
         async with aio.connect(**broker.admin) as client:
-            await shared.write_settings(client.admin, archive.Shared(settings))
+            await shared.restore_broker_settings(client.admin, archive.Shared(settings))
 
     kept = {"retention.ms": "-1", "min.compaction.lag.ms": "86400000", "delete.retention.ms": "9", "segment.ms": "8000"}
     with (

@@ -69,7 +69,7 @@ def test_the_data_of_another_cluster_is_refused(check: Check, tmp_path: Path) ->
 def test_forked_metadata_is_refused_and_the_cluster_records_no_loss(
     cluster: Served, check: Check, tmp_path: Path
 ) -> None:
-    give_data(tmp_path, identity.read(cluster.folder / "data-1", 1).cluster_id)
+    give_data(tmp_path, identity.read_identity(cluster.folder / "data-1", 1).cluster_id)
     assert check(2, 3, code=0) == "node 3 passes the checks\n"
     seen = msgspec.msgpack.encode((0, Seen(History(1_000_000, ((1, 1),)))))
     (tmp_path / history_file.NAME).write_bytes(zlib.crc32(seen).to_bytes(4) + seen)

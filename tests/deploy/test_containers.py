@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from logeion.actors.lanes.cluster_port import load_secret
 from logeion.actors.settings.config import WORKER_BYTES, Config
 from logeion.actors.settings.sections import ClusterSection, NodeSection
-from logeion.actors.tree.claim import StartError, check_usable, erase_data, lock_data_directory
+from logeion.actors.tree.claim import StartError, check_access_and_detect_node, erase_data, lock_data_directory
 from logeion.cli.backups import archive
 from logeion.host.cgroups import read_cpu_memory_limits
 from logeion.wire.errors import ConfigError
@@ -97,11 +97,11 @@ def test_a_volume_is_erased_without_its_own_folder_and_passes_to_another_user_of
         erase_data(volume)
     assert (volume / "lost+found").exists() and not (volume / "orders-0").exists()
     with as_user(USER + 1), pytest.raises(StartError) as refused:
-        check_usable(volume)
+        check_access_and_detect_node(volume)
     assert f"chown -R {USER + 1} {volume}" in refused.value.hint
     subprocess.run(["chmod", "-R", "g+rwX", volume], check=True)
     with as_user(USER + 1):
-        assert not check_usable(volume)
+        assert not check_access_and_detect_node(volume)
         lock_data_directory(volume, fresh=False).release()
     # The other user has left an empty, private run/.
     with as_user():

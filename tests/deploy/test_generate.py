@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 
 from logeion.actors.settings.addresses import advertised_host_port
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.loading import load_config
 from logeion.cli.kit import profiles
 from tests.harness.in_process import run
 
@@ -19,9 +19,13 @@ def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: st
     hosts = ["127.0.0.2", "::1", "c.example", "d.example"]
     run("generate", kind, *hosts, "--out", tmp_path)
     for node, host in enumerate(hosts, 1):
-        config = load(tmp_path / f"node-{node}.toml").config
-        assert (config.node.id, config.cluster_address(), list(config.voters())) == (node, (host, 9645), [1, 2, 3])
-        assert host in advertised_host_port(config.listeners) and not config.registry.on
+        config = load_config(tmp_path / f"node-{node}.toml").config
+        assert (config.node.id, config.cluster_address(), list(config.voter_addresses())) == (
+            node,
+            (host, 9645),
+            [1, 2, 3],
+        )
+        assert host in advertised_host_port(config.listeners) and not config.registry.is_enabled
     assert (tmp_path / (".env" if kind == "compose" else "cluster.secret")).stat().st_mode & 0o077 == 0
     assert "exists" in run("generate", kind, *hosts, "--out", tmp_path, code=1)
 
@@ -37,7 +41,7 @@ def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: st
 )
 def test_every_node_gets_the_registry_on_request(words: str, url: str, tmp_path: Path) -> None:
     run("generate", *words.split(), "--registry-port", "8081", "--out", tmp_path)
-    configs = [load(tmp_path / f"node-{node}.toml").config for node in (1, 2, 3)]
+    configs = [load_config(tmp_path / f"node-{node}.toml").config for node in (1, 2, 3)]
     assert [config.registry.port for config in configs] == [8081] * 3
     assert configs[1].registry_url(configs[1].listeners.advertise) == url
     assert words != "compose" or '"127.0.0.1:8082:8081"' in (tmp_path / "compose.yaml").read_text()
@@ -46,16 +50,16 @@ def test_every_node_gets_the_registry_on_request(words: str, url: str, tmp_path:
 @pytest.mark.parametrize("words", ["systemd a b ::1", "compose"])
 def test_a_secured_folder_keeps_its_secrets_closed_and_lists_no_foreign_key(words: str, tmp_path: Path) -> None:
     said = run("generate", *words.split(), "--secure", "--out", tmp_path)
-    admin = profiles.load(str(tmp_path / "admin.properties"))
-    assert admin.security().protocol == "SASL_SSL" and admin.bootstrap.count(":909") == 3
+    admin = profiles.load_profile(str(tmp_path / "admin.properties"))
+    assert admin.build_security_config().protocol == "SASL_SSL" and admin.bootstrap.count(":909") == 3
     secrets = [admin.admin_token, (tmp_path / "cluster.secret").read_text().strip(), "PRIVATE KEY"]
     secrets += [line.partition("=")[2] for line in (tmp_path / "users").read_text().splitlines()]
     open_to_others = [path for path in tmp_path.rglob("*") if path.is_file() and path.stat().st_mode & 0o077]
     for text in (said, *(path.read_text() for path in open_to_others)):
         assert not [secret for secret in secrets if secret in text]
     for node in (1, 2, 3):
-        config = load(tmp_path / f"node-{node}.toml").config
-        assert {listener.protocol for listener in config.listeners.all()} == {"SASL_SSL"}
+        config = load_config(tmp_path / f"node-{node}.toml").config
+        assert {listener.protocol for listener in config.listeners.all_listeners()} == {"SASL_SSL"}
         assert config.acls.enabled and config.cluster.tls_only and config.http.private and config.http.cert_file
         keys = {name for name in (tmp_path / f"node-{node}.files").read_text().split() if name.endswith(".key")}
         assert keys == {f"certs/node-{node}.key", f"certs/cluster-{node}.key"}
@@ -79,7 +83,7 @@ def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: st
     for own, authority in (("node-4", "ca"), ("cluster-4", "cluster-ca")) if "--secure" in kind else ():
         pair = [x509.load_pem_x509_certificate((grown / f"certs/{name}.pem").read_bytes()) for name in (own, authority)]
         pair[0].verify_directly_issued_by(pair[1])
-        first, other = (profiles.load(str(folder / "admin.properties")) for folder in (grown, whole))
+        first, other = (profiles.load_profile(str(folder / "admin.properties")) for folder in (grown, whole))
         assert first.bootstrap == other.bootstrap and (grown / "admin.properties").stat().st_mode & 0o077 == 0
     assert "is the host of node 4" in run("generate", *kind.split(), "--add", new, "--out", grown, code=1)
 

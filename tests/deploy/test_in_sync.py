@@ -28,7 +28,7 @@ RATE = "follower.replication.throttled.rate"
 
 
 def reasons(cluster: Served, node: int, path: str = "/readyz/in-sync") -> list[str]:
-    answer = http_client.request(cluster.commands[node].read_node_details()["nodes"][0]["admin"][0], path, 60)
+    answer = http_client.send_http_request(cluster.commands[node].read_node_details()["nodes"][0]["admin"][0], path, 60)
     found = json.loads(answer.body).get("reasons", [])
     assert answer.status == (503 if found else 200)
     return found

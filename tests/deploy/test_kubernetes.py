@@ -11,10 +11,10 @@ import pytest
 import yaml
 from cryptography import x509
 
-from logeion.actors.node.http.access import configured_admin_token, open_guard
+from logeion.actors.node.http.access import configured_admin_token, create_guard_and_save_tokens
 from logeion.actors.settings.addresses import advertised_host_port
-from logeion.actors.settings.loading import load
-from logeion.actors.tree.options import check_cluster
+from logeion.actors.settings.loading import load_config
+from logeion.actors.tree.options import check_cluster_settings
 from logeion.actors.tree.secured import check_listeners, security_warnings
 from logeion.cli.kit import profiles
 from tests.deploy.pod_environment import INDEX, ZONE, environment
@@ -49,25 +49,25 @@ def test_each_pod_and_a_later_one_have_valid_settings(
     hosts = {node: f"no-{node}.{spec['serviceName']}.7.svc.k.test" for node in range(1, spec["replicas"] + 2)}
     for node, host in hosts.items():
         pod = spec["template"] | {"metadata": {"labels": {INDEX: str(node)} | ({ZONE: "2"} if node > 1 else {})}}
-        config = load(out / "node.toml", environment(pod)).config
+        config = load_config(out / "node.toml", environment(pod)).config
         check_listeners(config)
-        check_cluster(config)
+        check_cluster_settings(config)
         assert not list(security_warnings(config))
         assert bool(config.sasl.max_reauth_ms) == ("--secure" in flags)
         assert (config.node.id, config.cluster_address(), config.max_workers(64)) == (node, (host, 9645), 1)
-        assert config.voters() == {voter: (hosts[voter], 9645) for voter in list(hosts)[:-1]}
+        assert config.voter_addresses() == {voter: (hosts[voter], 9645) for voter in list(hosts)[:-1]}
         assert config.node.rack == ("2" if node > 1 else None)
         assert config.topics.configs["min.insync.replicas"] == str(min(2, spec["replicas"]))
         ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
         assert advertised_host_port(config.listeners) == f"{host}:{ports['kafka']}"
         assert (config.http.bind, config.http.port) == (["0.0.0.0"], ports["admin"])
         assert config.registry.port == ports.get("registry")
-        assert profiles.load("./client.properties").admin_token == configured_admin_token(config)
+        assert profiles.load_profile("./client.properties").admin_token == configured_admin_token(config)
         for endpoint in yaml.safe_load((out / "podmonitor.yaml").read_text())["spec"]["podMetricsEndpoints"]:
             assert ports[endpoint["port"]] == config.http.port
             if config.http.private:
                 token = out / endpoint["authorization"]["credentials"]["key"]
-                assert token.read_text() == open_guard(config, out / "certs").read_token
+                assert token.read_text() == create_guard_and_save_tokens(config, out / "certs").read_token
 
 
 @pytest.mark.parametrize("flags", ["", "--secure"])

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from logeion import TopicPartition, connect
-from logeion.actors.controller.recovery import Copy, SurvivorReport, choose_first_voter, rewrite_image
+from logeion.actors.controller.recovery import Copy, SurvivorReport, choose_first_voter, rewrite_image_for_recovery
 from logeion.actors.controller.storage import DIRECTORY
 from logeion.actors.metadata.image import MetadataImage, TopicCreated
 from logeion.actors.metadata.tiers import TierEnded, TierStarted
@@ -310,7 +310,7 @@ def test_the_newest_copy_leads_whatever_the_metadata_says(
 ) -> None:
     reports = [SurvivorReport(node, "c", 0, None, [Copy("t", "id", 0, *log)]) for node, log in held.items()]
     recovered = image()
-    findings = rewrite_image(recovered, [*reports, SurvivorReport(9, "c", 0, (1, 1), [])])
+    findings = rewrite_image_for_recovery(recovered, [*reports, SurvivorReport(9, "c", 0, (1, 1), [])])
     [state] = recovered.partitions()
     assert state.elr == eligible and state.leader_epoch > 8 and held.keys() <= set(state.replicas)
     assert [kind for kind, found in findings._asdict().items() if found] == ([finding] if finding else [])
@@ -333,7 +333,9 @@ def test_a_newer_epoch_outside_the_isr_wins_only_if_it_may_be_acknowledged(
     recovered.apply(replace(recovered.partition("id", 0), epoch_gap=gap))
     member = Copy("t", "id", 0, 0, 30, 0)
     other = Copy("t", "id", 0, 0, start + 1, epoch, committed=committed, epochs=[(0, 0), second_epoch])
-    rewrite_image(recovered, [SurvivorReport(1, "c", 0, (1, 1), [member]), SurvivorReport(3, "c", 0, None, [other])])
+    rewrite_image_for_recovery(
+        recovered, [SurvivorReport(1, "c", 0, (1, 1), [member]), SurvivorReport(3, "c", 0, None, [other])]
+    )
     [state] = recovered.partitions()
     assert (state.elr, state.epoch_gap) == ([leader], gap)
 
@@ -342,14 +344,14 @@ def test_no_unclean_election_lets_an_empty_host_lead() -> None:
     recovered = MetadataImage({"unclean.leader.election.enable": "true"}).build_from_snapshot(
         image().snapshot_records()
     )
-    assert rewrite_image(recovered, [SurvivorReport(1, "c", 0, (1, 1), [])]).unclean == ["t"]
+    assert rewrite_image_for_recovery(recovered, [SurvivorReport(1, "c", 0, (1, 1), [])]).unclean == ["t"]
     assert not recovered.allows_unclean_election("t")
 
 
 def test_added_partitions_are_kept_and_a_second_topic_of_a_name_is_reported() -> None:
     recovered = image()
     copies = [Copy("t", "id", 2, 0, 1, 0), Copy("t", "other", 0, 0, 1, 0)]
-    assert rewrite_image(recovered, [SurvivorReport(1, "c", 0, (1, 1), copies)]).strays == ["t-0"]
+    assert rewrite_image_for_recovery(recovered, [SurvivorReport(1, "c", 0, (1, 1), copies)]).strays == ["t-0"]
     assert recovered.partition_count == 3
 
 
@@ -363,11 +365,13 @@ def test_a_tier_id_that_only_the_newest_logs_have_is_kept(known: str, newest: st
     if known:
         recovered.apply(TierStarted(topic_id="id", tier_id=known))
     copies = {1: Copy("t", "id", 0, 0, 9, 3, tier_id=newest), 2: Copy("t", "id", 0, 0, 8, 3, tier_id=behind)}
-    findings = rewrite_image(recovered, [SurvivorReport(node, "c", 0, (1, 1), [copy]) for node, copy in copies.items()])
+    findings = rewrite_image_for_recovery(
+        recovered, [SurvivorReport(node, "c", 0, (1, 1), [copy]) for node, copy in copies.items()]
+    )
     assert (recovered.tier_id("id"), recovered.tier_removals) == (expected, {})
     adopted = expected != known
     assert findings.adopted == ["t"] * adopted
-    assert (recovered.topic_config("t", "retention.ms") == "-1") == adopted
+    assert (recovered.topic_config_value("t", "retention.ms") == "-1") == adopted
 
 
 def test_the_newest_metadata_wins_and_reports_must_fit_together() -> None:

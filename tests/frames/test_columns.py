@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 
 from logeion.client.frames import kinds
 from logeion.client.frames.cells import build_cell_converter
-from logeion.client.frames.kinds import Kind, Path, collection_kind, find_incompatible_column, merge_kinds
-from logeion.client.frames.of_schemas import kind_of_schema
-from logeion.client.frames.of_types import kind_of_type
-from logeion.schemas import PayloadError, SchemaLimitError, parse
+from logeion.client.frames.kinds import Kind, Path, collection_column_type, find_incompatible_column, merge_column_types
+from logeion.client.frames.of_schemas import column_type_of_schema
+from logeion.client.frames.of_types import column_type_of_hint
+from logeion.schemas import PayloadError, SchemaLimitError, parse_schema
 
 T = TypeVar("T")
 
@@ -116,7 +116,7 @@ class Loose(TypedDict):
     ],
 )
 def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any) -> None:
-    kind = kind_of_type(hint, Path())
+    kind = column_type_of_hint(hint, Path())
     assert (shown(kind), build_cell_converter(kind)(value)) == (columns, cell)
 
 
@@ -136,10 +136,10 @@ def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any
         (kinds.MOMENT, 2**62),
         (kinds.TIME, time(tzinfo=UTC)),
         (kinds.DURATION, timedelta.max),
-        (kinds.decimal_kind(5, 2), Decimal("0.001")),
-        (kinds.decimal_kind(5, 2), Decimal(1000)),
-        (kinds.decimal_kind(5, 2), Decimal("NaN")),
-        (collection_kind("list", kinds.TEXT), "abc"),
+        (kinds.decimal_column_type(5, 2), Decimal("0.001")),
+        (kinds.decimal_column_type(5, 2), Decimal(1000)),
+        (kinds.decimal_column_type(5, 2), Decimal("NaN")),
+        (collection_column_type("list", kinds.TEXT), "abc"),
         (Kind("struct", {"count": kinds.INT}), []),
     ],
 )
@@ -168,7 +168,7 @@ def test_a_value_that_arrow_would_change_or_refuse_fails_with_its_field(kind: Ki
     ],
 )
 def test_a_json_schema_gives_its_columns(schema: Any, columns: Any) -> None:
-    assert shown(kind_of_schema(parse("JSON", json.dumps(schema)))) == columns
+    assert shown(column_type_of_schema(parse_schema("JSON", json.dumps(schema)))) == columns
 
 
 def test_a_small_schema_with_millions_of_columns_is_refused() -> None:
@@ -177,14 +177,16 @@ def test_a_small_schema_with_millions_of_columns_is_refused() -> None:
         fields = [{"name": f"f{n}", "type": f"R{level - 1}" if n else inner} for n in range(9)]
         inner = {"type": "record", "name": f"R{level}", "fields": fields}
     with pytest.raises(SchemaLimitError, match="read the topic by a smaller type, or as bytes"):
-        kind_of_schema(parse("AVRO", json.dumps(inner)))
+        column_type_of_schema(parse_schema("AVRO", json.dumps(inner)))
 
 
 SCALARS = [kinds.NULL, kinds.INT, kinds.FLOAT, kinds.TEXT, kinds.DATE, kinds.MOMENT, kinds.JSON]
 KINDS = st.recursive(
-    st.sampled_from([*SCALARS, kinds.decimal_kind(38, 0), kinds.decimal_kind(9, 2), kinds.decimal_kind(9, 4)]),
+    st.sampled_from(
+        [*SCALARS, kinds.decimal_column_type(38, 0), kinds.decimal_column_type(9, 2), kinds.decimal_column_type(9, 4)]
+    ),
     lambda inner: (
-        inner.map(lambda item: collection_kind("list", item))
+        inner.map(lambda item: collection_column_type("list", item))
         | st.dictionaries(st.sampled_from("ab"), inner).map(lambda parts: Kind("struct", parts))
     ),
     max_leaves=3,
@@ -194,10 +196,10 @@ KINDS = st.recursive(
 @settings(max_examples=60)
 @given(st.lists(KINDS, max_size=4))
 def test_the_merged_columns_hold_each_version(versions: list[Kind]) -> None:
-    columns = merge_kinds(versions)
-    assert [find_incompatible_column(merge_kinds([columns, version]), columns) for version in versions] == [None] * len(
-        versions
-    )
+    columns = merge_column_types(versions)
+    assert [find_incompatible_column(merge_column_types([columns, version]), columns) for version in versions] == [
+        None
+    ] * len(versions)
 
 
 def test_a_large_double_that_javascript_writes_as_an_integer_is_a_float():

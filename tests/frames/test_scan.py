@@ -17,7 +17,7 @@ import logeion
 from logeion import Topic
 from logeion.client.consumer import scan as fetching
 from logeion.client.frames import source
-from logeion.schemas import parse
+from logeion.schemas import parse_schema
 from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.testing.running import Registry
 from tests.client.fronts import front_of
@@ -246,7 +246,7 @@ def test_each_type_of_avro_has_a_column(client: logeion.Client, logeion_registry
     rest = Rest(logeion_registry.url)
     rest.register(f"{name}-value", text)
     stored = rest.get(f"/subjects/{name}-value/versions/1")
-    payload = parse("AVRO", text).encode({field: case[1] for field, case in cases.items()})
+    payload = parse_schema("AVRO", text).encode({field: case[1] for field, case in cases.items()})
     publish(client, name, encode_schema_prefix(stored["id"]) + payload)
     publish(client, name, payload, headers=[(VALUE_HEADER, encode_schema_prefix(stored["guid"]))])
     assert rows(client.scan(name), *cases) == [tuple(case[2] for case in cases.values())] * 2

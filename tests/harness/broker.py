@@ -31,7 +31,7 @@ class Broker(Command):
     @property
     def bootstrap(self) -> str:
         """``host:port`` of the first Kafka listener."""
-        return self.listeners()[0]
+        return self.read_listener_addresses()[0]
 
     @property
     def admin(self) -> str:

@@ -44,7 +44,7 @@ class Command(Launcher):
     def start(self, seconds: float = READY_S, **options: Any) -> None:
         """Starts ``logeion up``, and returns when it is ready. ``options`` are those of ``subprocess.Popen``."""
         began = time.monotonic()
-        self.launch(self.up_command(*self.flags), env=os.environ | self.environment, **options)
+        self.launch(self.build_up_command(*self.flags), env=os.environ | self.environment, **options)
         self.must_get_ready(seconds)
         self.took = time.monotonic() - began
         self._look()

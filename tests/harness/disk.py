@@ -230,7 +230,7 @@ class MemoryFiles(Files, abc.ABC):
         if path is not None:
             self.device.locks.pop(path, None)
 
-    def duplicate(self, fd: int) -> int:
+    def duplicate_descriptor(self, fd: int) -> int:
         return self._descriptor(*self.descriptors[fd])
 
     def pread(self, fd: int, size: int, at: int) -> bytes:
@@ -276,7 +276,7 @@ class MemoryFiles(Files, abc.ABC):
     def can_sync_all(self, path: str) -> bool:
         return True
 
-    def dirty_bytes(self) -> int:
+    def dirty_page_cache_bytes(self) -> int:
         return 0
 
     def sync_all(self, path: str) -> None:
@@ -315,10 +315,10 @@ class MemoryFiles(Files, abc.ABC):
     def set_modified_ms(self, fd: int, time_ms: int) -> None:
         self.descriptors[fd][0].modified_ms = time_ms
 
-    def identity(self, fd: int) -> tuple[int, int]:
+    def device_and_inode(self, fd: int) -> tuple[int, int]:
         return 1, self.descriptors[fd][0].number
 
-    def identity_at(self, path: str) -> tuple[int, int]:
+    def device_and_inode_at(self, path: str) -> tuple[int, int]:
         return 1, self._inode(path).number
 
     def list(self, path: str) -> list[Entry]:
@@ -362,13 +362,13 @@ class MemoryFiles(Files, abc.ABC):
         self._change("unlink", path)
         self._name(path, None)
 
-    def copy(self, source: int, target: int, size: int) -> None:
+    def copy_first_bytes(self, source: int, target: int, size: int) -> None:
         data = bytes(self.descriptors[source][0].data[:size])
         if len(data) != size:
             raise OSError(errno.EIO, "the source is shorter than the part to copy")
         self.write_all(target, [data], 0)
 
-    def lock(self, path: str) -> int:
+    def acquire_file_lock(self, path: str) -> int:
         fd = self.open(path, os.O_RDWR | os.O_CREAT)
         if path in self.device.locks:
             self.close(fd)

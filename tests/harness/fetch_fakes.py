@@ -13,7 +13,7 @@ from logeion.actors.gateway.port.connection import Connection, Exchange
 from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.buffers import Frame
-from logeion.actors.lanes.lane import Lane, LaneError, open_lane_on_socket, pack
+from logeion.actors.lanes.lane import Lane, LaneError, encode_frame, open_lane_on_socket
 from logeion.actors.messages import Advanced, Hello, Message
 from logeion.wire.buffers import FileRange
 from logeion.wire.codec import RequestHeader
@@ -31,7 +31,7 @@ class Leader:
         """Connect a leader to this link, and tell its first state."""
         ours, theirs = socket.socketpair()
         hello = Hello(actor="partition", kind="partition", node=1, pid=os.getpid())
-        theirs.sendmsg(pack(0, hello, ())[0])
+        theirs.sendmsg(encode_frame(0, hello, ())[0])
         leader = cls(await open_lane_on_socket(asyncio.get_running_loop(), ours, hello=hello), theirs)
         link.on_connected(leader.lane, 3)
         leader.answer(first)

@@ -33,7 +33,7 @@ def commit(bootstrap: str, positions: Iterable[tuple[str, str, int]]) -> None:
             await asyncio.gather(*(some() for _ in range(AT_ONCE)))
 
     # Playwright has an event loop in the main thread.
-    get_background_loop().run(run(), 600)
+    get_background_loop().run_and_wait(run(), 600)
 
 
 def begin_at_zero(bootstrap: str, group: str, topic: str, partitions: int) -> None:

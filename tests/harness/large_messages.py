@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from logeion.wire.apis import Api, Struct
-from logeion.wire.plan import Field, fields_of
+from logeion.wire.plan import Field, wire_fields_for_version
 
 Path = tuple[str, ...]
 
@@ -37,7 +37,7 @@ def version_of(api: Api) -> int:
 
 def arrays(kind: type[Struct], version: int) -> Iterator[Path]:
     """The path to each array of a message, outer arrays first."""
-    for field in fields_of(kind, version):
+    for field in wire_fields_for_version(kind, version):
         if field.present and field.array:
             yield (field.name,)
             yield from ((field.name, *rest) for rest in (arrays(field.struct, version) if field.struct else ()))
@@ -62,7 +62,7 @@ def filled(api: Api, path: Path, count: int, given: Mapping[str, Any] = {}) -> S
 
     def structs(kind: type[Struct], path: Path, many: int) -> list[Struct]:
         values = {}
-        for field in fields_of(kind, version_of(api)):
+        for field in wire_fields_for_version(kind, version_of(api)):
             if path[:1] == (field.name,) and field.struct:
                 values[field.name] = structs(field.struct, path[1:], 1 if path[1:] else count)
             elif path[:1] == (field.name,):

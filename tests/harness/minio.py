@@ -9,9 +9,9 @@ import subprocess
 from pathlib import Path
 from typing import Self
 
-from logeion.actors.runtime.object_store import open_store
+from logeion.actors.runtime.object_store import create_object_store
 from logeion.actors.settings.tiering import TieringSection
-from logeion.launcher import spawn
+from logeion.launcher import spawn_logged_process
 from logeion.tiering.stores import ObjectStore
 from tests.harness.polling import until
 from tests.harness.ports import free_ports
@@ -59,7 +59,7 @@ class Minio:
         environment |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "PATH": os.defpath}
         command = [str(PROGRAM), "server", str(self.folder / "drive"), "--address", f"127.0.0.1:{self.port}"]
         log = self.folder / "minio.log"
-        self._process = spawn(command, log, env=environment)
+        self._process = spawn_logged_process(command, log, env=environment)
         try:
             until(self._serves, 60, log.read_text, pause_s=0.02)
         except BaseException:
@@ -86,7 +86,7 @@ class Minio:
 
     def store(self, **changes: str) -> ObjectStore:
         """A client in this process."""
-        return open_store(TieringSection(**self.values(**changes)))
+        return create_object_store(TieringSection(**self.values(**changes)))
 
     def _serves(self) -> bool:
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=5)

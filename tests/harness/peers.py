@@ -25,7 +25,7 @@ from functools import partial
 from pathlib import Path
 
 from logeion import builds
-from logeion.launcher import spawn
+from logeion.launcher import spawn_logged_process
 from tests.harness.broker import running_broker
 from tests.harness.minio import PROGRAM as MINIO
 from tests.harness.ports import free_ports
@@ -347,7 +347,7 @@ def running(
 ) -> Iterator[Peer]:
     """A broker's process, handed over when `ready` returns; its output goes to the log file."""
     started = time.monotonic()
-    process = spawn(command, log, start_new_session=True, cwd=ROOT)
+    process = spawn_logged_process(command, log, start_new_session=True, cwd=ROOT)
     peer = Peer(name, version, f"127.0.0.1:{port}", process, started, log)
     try:
         ready(peer, port)

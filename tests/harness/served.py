@@ -117,7 +117,7 @@ class Served:
         """Start it, whatever becomes of it."""
         command = self.commands[node]
         command.program = self.program(node)
-        command.launch(command.serve_command(self.config(node), *flags), cwd=self.sources.get(node))
+        command.launch(command.build_serve_command(self.config(node), *flags), cwd=self.sources.get(node))
         if node not in self._running:
             self._running.append(node)
 

@@ -43,7 +43,7 @@ def append_batches(data: Path, batches: Iterable[bytes]) -> None:
     """Append to the first offsets partition in this data directory, as a follower would."""
     log = Log.open(data / "__consumer_offsets-0", LogConfig(segment_bytes=2**25), now_ms=days_ago(0), create=False)
     try:
-        rest, offset, epoch = iter(batches), log.end_offset, log.epochs.latest.to_bytes(4)
+        rest, offset, epoch = iter(batches), log.end_offset, log.leader_epoch_cache.latest_epoch.to_bytes(4)
         while some := list(islice(rest, 1_000)):
             placed = bytearray()
             for batch in some:

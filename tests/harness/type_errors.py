@@ -24,7 +24,7 @@ SIGN = re.compile(
 
 
 def refuse_race(directory: str) -> None:
-    """Takes the place of ``loop_guard.report_race`` in the tests' own process."""
+    """Takes the place of ``loop_guard.report_concurrent_log_use`` in the tests' own process."""
     raise AssertionError(f"{loop_guard.RACE_WARNING}: {directory}")
 
 
@@ -69,7 +69,7 @@ def watched() -> Iterator[Logs]:
 
     with (
         mock.patch.object(Launcher, "launch", launch_watched),
-        mock.patch.object(loop_guard, "report_race", refuse_race),
+        mock.patch.object(loop_guard, "report_concurrent_log_use", refuse_race),
     ):
         try:
             yield logs

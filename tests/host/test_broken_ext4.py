@@ -44,7 +44,7 @@ class Ext4(Files):
         self.together = True
         self.whole_syncs = 0
 
-    def dirty_bytes(self) -> int:
+    def dirty_page_cache_bytes(self) -> int:
         """Other tests' writes must not decide which way a sync takes."""
         return 0 if self.together else 1 << 40
 

@@ -88,12 +88,12 @@ def test_the_end_of_a_process_is_seen(lacking: ModuleType, tmp_path: Path) -> No
 def test_a_disk_error_is_not_taken_for_a_lack(linux: ModuleType, fd: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "copy_file_range", failing(errno.EIO), raising=False)
     with pytest.raises(OSError, match="Input/output"):
-        linux.copy_range(fd, fd, 1, 0)
+        linux.copy_file_range(fd, fd, 1, 0)
 
 
 def test_a_file_system_that_cannot_be_probed_counts_as_cached(linux: ModuleType) -> None:
     with open("/proc/self/stat", "rb") as file:
-        assert linux.is_cached(file.fileno(), 0, 1)
+        assert linux.is_in_page_cache(file.fileno(), 0, 1)
 
 
 def test_a_range_is_not_cached_if_its_last_byte_would_be_waited_for(
@@ -105,14 +105,14 @@ def test_a_range_is_not_cached_if_its_last_byte_would_be_waited_for(
         return 1 if at.value < 3 * linux.WINDOW else -1
 
     monkeypatch.setattr(linux, "_preadv2", read)
-    assert linux.is_cached(fd, 0, 3 * linux.WINDOW)
-    assert not linux.is_cached(fd, 1, 3 * linux.WINDOW)
+    assert linux.is_in_page_cache(fd, 0, 3 * linux.WINDOW)
+    assert not linux.is_in_page_cache(fd, 1, 3 * linux.WINDOW)
 
 
 def test_memory_is_given_back_with_and_without_glibc(linux: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
-    linux.give_back_memory()
+    linux.release_free_heap_memory()
     monkeypatch.setattr(linux, "_libc", object())
-    linux.give_back_memory()
+    linux.release_free_heap_memory()
 
 
 def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -126,7 +126,7 @@ def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pyte
 def test_an_actor_gets_its_name_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "link", failing(errno.EPERM))
     lane_table = SimpleNamespace(path=tmp_path / "worker.sock", _pattern=tmp_path / "pattern")
-    LaneTable._create_symlink(lane_table, str(tmp_path / "actor.sock"))
+    LaneTable._symlink_to_process_socket(lane_table, str(tmp_path / "actor.sock"))
     assert os.readlink(tmp_path / "actor.sock") == "worker.sock"
 
 
@@ -165,7 +165,7 @@ def test_a_mac_gets_no_process_title(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_without_sysctl_every_start_counts_as_a_new_boot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(portable, "_SYSTEM_PATH", ())
-    assert portable._boot_id.__wrapped__() != portable._boot_id.__wrapped__()
+    assert portable._read_boot_id.__wrapped__() != portable._read_boot_id.__wrapped__()
 
 
 def test_the_boot_is_known_although_path_lacks_sysctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -173,7 +173,7 @@ def test_the_boot_is_known_although_path_lacks_sysctl(tmp_path: Path, monkeypatc
     (tmp_path / "sysctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))
     monkeypatch.setattr(portable, "_SYSTEM_PATH", (str(tmp_path),))
-    assert portable._boot_id.__wrapped__() == "this-boot"
+    assert portable._read_boot_id.__wrapped__() == "this-boot"
 
 
 def product_files_with(pattern: str) -> set[str]:

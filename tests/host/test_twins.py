@@ -57,8 +57,8 @@ def test_twins_have_the_same_functions() -> None:
 def test_a_flag_is_up_until_it_is_taken(twin: ModuleType) -> None:
     flag = twin.create_flag_fd()
     assert not twin.test_and_clear_flag(flag)
-    twin.set_flag(flag)
-    twin.set_flag(flag)
+    twin.set_event_flag(flag)
+    twin.set_event_flag(flag)
     assert select.select([flag], [], [], 0)[0] == [flag]
     assert twin.test_and_clear_flag(flag) and not twin.test_and_clear_flag(flag)
     assert not select.select([flag], [], [], 0)[0]
@@ -167,12 +167,12 @@ def test_files_are_written_copied_and_synced(twin: ModuleType, tmp_path: Path) -
         pieces = [b"one ", bytearray(b"two "), memoryview(b"three")]
         assert twin.write_buffers(source.fileno(), pieces, 3) == 13
         assert twin.write_buffers(source.fileno(), [b"0: "], 0) == 3
-        assert twin.copy_range(source.fileno(), target.fileno(), 9, 0) == 9
-        assert twin.copy_range(source.fileno(), target.fileno(), 100, 9) == 7
-        assert twin.copy_range(source.fileno(), target.fileno(), 100, 16) == 0
+        assert twin.copy_file_range(source.fileno(), target.fileno(), 9, 0) == 9
+        assert twin.copy_file_range(source.fileno(), target.fileno(), 100, 9) == 7
+        assert twin.copy_file_range(source.fileno(), target.fileno(), 100, 16) == 0
         twin.sync_data(target.fileno())
         twin.load_into_page_cache(target.fileno(), 0, 16)
-        assert twin.is_cached(target.fileno(), 0, 16)
+        assert twin.is_in_page_cache(target.fileno(), 0, 16)
         assert (tmp_path / "b").read_bytes() == b"0: one two three"
     directory = os.open(tmp_path, os.O_RDONLY)
     twin.sync_directory(directory)
@@ -188,9 +188,9 @@ def test_both_know_this_boot_by_the_same_id() -> None:
 def test_a_disk_that_ignores_case_is_known_by_its_directory(tmp_path: Path) -> None:
     data = tmp_path / "Data"
     data.mkdir()
-    assert not portable.ignores_case(data) and not portable.ignores_case(tmp_path / "absent")
+    assert not portable.is_case_insensitive(data) and not portable.is_case_insensitive(tmp_path / "absent")
     (tmp_path / "dATA").symlink_to(data)
-    assert portable.ignores_case(data) and portable.ignores_case(tmp_path / "Data" / "1")
+    assert portable.is_case_insensitive(data) and portable.is_case_insensitive(tmp_path / "Data" / "1")
 
 
 # Processes
@@ -209,19 +209,19 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
         assert process.stdin is not None
         pid = process.pid
         try:
-            until(lambda: twin.children(pid))
-            (child,) = twin.children(pid)
-            assert pid in twin.children(os.getpid())
-            assert set(twin.descendants([pid])) == {pid, child}
+            until(lambda: twin.child_pids(pid))
+            (child,) = twin.child_pids(pid)
+            assert pid in twin.child_pids(os.getpid())
+            assert set(twin.pids_with_descendants([pid])) == {pid, child}
             assert twin.memory_used_bytes([pid, child]) > 1_000_000
             until(lambda: set(twin.activity(pid)[0]) == {"S"})
             process.stdin.write(b"\n")
             process.stdin.flush()
             before = twin.activity(pid)[1]
             until(lambda: twin.activity(pid)[1] > before)
-            assert not twin.is_stopped(pid)
+            assert not twin.is_process_suspended(pid)
             process.send_signal(signal.SIGSTOP)
-            until(lambda: twin.is_stopped(pid))
+            until(lambda: twin.is_process_suspended(pid))
             assert twin.running_pids([pid, child]) == {pid, child}
             assert not twin.kill_child(child, os.getpid()), "it is the child of another process"
             assert twin.kill_child(child, pid)
@@ -229,7 +229,7 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
         finally:
             assert twin.kill_child(pid, os.getpid())
         until(lambda: not twin.running_pids([pid]))
-    assert twin.activity(pid) == ("", 0) and not twin.is_stopped(pid) and not twin.children(pid)
+    assert twin.activity(pid) == ("", 0) and not twin.is_process_suspended(pid) and not twin.child_pids(pid)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from logeion.actors.runtime import signals
-from logeion.host.linux import children, descendants
+from logeion.host.linux import child_pids, pids_with_descendants
 from tests.harness.hosts.clock import Clock
 from tests.harness.hosts.disk import Disk
 from tests.harness.hosts.sandbox import COMMAND_S, UNSHARE, run
@@ -65,7 +65,7 @@ class Host:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=self.source, start_new_session=True
             )
-        (self.init,) = until(lambda: children(self._process.pid), COMMAND_S, f"host {self.number} boots")
+        (self.init,) = until(lambda: child_pids(self._process.pid), COMMAND_S, f"host {self.number} boots")
         self._network.connect(self.number, self.init)
         assert self._process.stdin is not None
         with self._process.stdin as line:
@@ -80,7 +80,7 @@ class Host:
 
     def pids(self) -> list[int]:
         """The processes of its service, parents first."""
-        return descendants([self.init])[1:] if self.init else []
+        return pids_with_descendants([self.init])[1:] if self.init else []
 
     def memory(self) -> int:
         """The bytes that its service has allocated. Pages that processes share count once, files not at all."""

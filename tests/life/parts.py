@@ -234,11 +234,11 @@ class Mirrors(Part):
         settings = {"LISTENERS__PROTOCOL": "SASL_PLAINTEXT", "SASL__USERS_FILE": str(users)}
         self.node = Launcher(self.profile.parent.with_name("source"))
         environment = os.environ | {f"LOGEION_{name}": value for name, value in settings.items()}
-        self.node.launch(self.node.up_command("--bind", ROUTER), env=environment)
+        self.node.launch(self.node.build_up_command("--bind", ROUTER), env=environment)
         assert self.node.await_ready(WAIT_S), self.node.log_tail()
         self.login.touch(0o600)
         self.login.write_text(
-            f"bootstrap.servers={self.node.listeners()[0]}\nsecurity.protocol=SASL_PLAINTEXT\n"
+            f"bootstrap.servers={self.node.read_listener_addresses()[0]}\nsecurity.protocol=SASL_PLAINTEXT\n"
             f"sasl.mechanism=SCRAM-SHA-512\nsasl.username=mirror\nsasl.password={self.PASSWORD}\n"
         )
         self.source = logeion.connect(profile=self.login)

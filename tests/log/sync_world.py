@@ -101,7 +101,7 @@ class Served:
     def __init__(self, world: SyncWorld, number: int, flush: str = "ack", **changes: Any) -> None:
         self.directory = f"/data/orders-{number}"
         self.log: Log = open_log(world.disk, Path(self.directory), flush=flush, **changes)
-        self.log.become_leader(self.log.epoch + 1)
+        self.log.become_leader(self.log.leader_epoch + 1)
         self.ends: list[int] = []
         self.errors: list[StorageError] = []
         self.syncer = LogSyncer(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.cleaner.compaction import compaction
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
@@ -46,7 +46,7 @@ def test_the_last_value_of_each_key_is_kept_at_its_offset(codec: int) -> None:
     again = open_log(disk, compact=True)
     assert sorted(records_of(again)) == [36, 37, 38, 39]
     assert find_offset(again, 0) == (36, NOW, 0)
-    assert again.position_of(0) == again.position_of(36)
+    assert again.segment_and_position_of(0) == again.segment_and_position_of(36)
 
 
 def test_a_batch_with_some_records_kept_keeps_its_offsets_and_sequences() -> None:
@@ -75,7 +75,7 @@ def test_a_producers_last_batch_stays_without_records_so_that_its_sequence_is_kn
     log.close(clean=False)
     disk.crash_process()
     again = _log(disk)
-    assert again.producers.get(7).batches[-1].last_sequence == 1  # type: ignore[union-attr]
+    assert again.producer_states.get(7).batches[-1].last_sequence == 1  # type: ignore[union-attr]
 
 
 def test_tombstones_are_kept_until_their_horizon_has_passed() -> None:
@@ -136,7 +136,9 @@ def test_a_log_is_compacted_only_when_it_is_dirty_enough_or_overdue() -> None:
     settle(log)
     assert compact(log, NOW) == 0
     assert 1 in records_of(log)
-    log.configure(LogConfig(compact=True, segment_bytes=700, min_cleanable_dirty_ratio=0.6, max_compaction_lag_ms=HOUR))
+    log.update_config(
+        LogConfig(compact=True, segment_bytes=700, min_cleanable_dirty_ratio=0.6, max_compaction_lag_ms=HOUR)
+    )
     assert compact(log, NOW) == 0
     compact(log, NOW + HOUR + 1)
     assert 1 not in records_of(log)
@@ -222,7 +224,7 @@ def test_the_producer_snapshots_of_merged_segments_are_removed() -> None:
     log = _with_a_producer_in_each_segment(disk)
     compact(log, NOW)
     assert 2 < len(log.segments) < 10
-    assert sorted(_snapshots(disk)) == log.snapshots.offsets == list(log.segments)[1:]
+    assert sorted(_snapshots(disk)) == log.producer_snapshots.offsets == list(log.segments)[1:]
 
 
 @pytest.mark.plain_build
@@ -236,7 +238,7 @@ def test_a_start_removes_the_snapshots_that_a_compaction_has_left(monkeypatch: p
     assert len(_snapshots(disk)) == 21
     again = _log(disk)
     assert sorted(_snapshots(disk)) == [*list(again.segments)[1:], again.end_offset]
-    assert len(again.producers) == 21
+    assert len(again.producer_states) == 21
 
 
 def test_verify_accepts_an_epoch_whose_first_batch_is_compacted_away(tmp_path: Path) -> None:
@@ -250,4 +252,4 @@ def test_verify_accepts_an_epoch_whose_first_batch_is_compacted_away(tmp_path: P
     compact(log, NOW)
     assert sorted(records_of(log)) == [0, 2]
     log.close()
-    assert verify(tmp_path / "t-0").problems == []
+    assert verify_log_directory(tmp_path / "t-0").problems == []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.log.config import BROKER_ONLY, TOPIC_CONFIGS, LogConfig, validate
+from logeion.log.config import BROKER_ONLY, TOPIC_CONFIGS, LogConfig, parse_topic_config_value
 from logeion.wire.errors import ConfigError
 
 
@@ -14,7 +14,7 @@ def test_defaults_of_the_table_and_of_the_struct_agree() -> None:
 
 
 def test_each_row_names_a_field_that_exists_and_each_field_has_one_row() -> None:
-    named = [field for row in (TOPIC_CONFIGS | BROKER_ONLY).values() for field in row.field_values(row.default)]
+    named = [field for row in (TOPIC_CONFIGS | BROKER_ONLY).values() for field in row.to_log_config_fields(row.default)]
     of_several_rows = ["subject_strategies", "checked_payloads"]
     of_the_node = ["max_decompressed_bytes", "max_decoded_records", "compaction_keys"]
     assert sorted(named + of_several_rows + of_the_node) == sorted(LogConfig.__struct_fields__)
@@ -51,7 +51,7 @@ def test_values_arrive_with_their_types() -> None:
 )
 def test_a_bad_value_is_refused_with_its_key(name: str, value: str) -> None:
     with pytest.raises(ConfigError, match=name.replace(".", "[.]")):
-        validate(name, value)
+        parse_topic_config_value(name, value)
 
 
 def test_without_a_cleanup_policy_nothing_is_removed_and_nothing_compacted() -> None:
@@ -98,9 +98,9 @@ def test_an_index_has_room_for_two_entries_however_small_it_may_be() -> None:
 def test_what_only_brokers_are_told_comes_with_a_topics_configuration_and_cannot_be_set_on_one() -> None:
     assert LogConfig.from_topic({"producer.id.expiration.ms": "5"}).producer_id_expiration_ms == 5
     with pytest.raises(ConfigError, match="Unknown"):
-        validate("producer.id.expiration.ms", "5")
+        parse_topic_config_value("producer.id.expiration.ms", "5")
 
 
 def test_an_unknown_key_is_refused() -> None:
     with pytest.raises(ConfigError, match="Unknown topic config name"):
-        validate("retention.msec", "1")
+        parse_topic_config_value("retention.msec", "1")

@@ -15,7 +15,7 @@ from logeion.log.batches import copies
 from logeion.log.batches.copies import REQUEST_OFFSETS, SPAN_MAX, STEP_OFFSETS, adapt_copied_batches, split_into_appends
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.scrub import Scrub
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.cleaner.compacted_batch import build_empty_batch
 from logeion.log.log import Log
 from logeion.log.reading.records_end import RecordsEnd
@@ -100,9 +100,13 @@ def test_bounded_steps_leave_no_gap_and_each_batch_at_its_offset(gaps: list[int]
 
 def assert_sound(log: Log, offsets: list[int]) -> None:
     directory = Path(log.store.directory)
-    scrub = Scrub(LogAtRest(directory).build_survey(log.config), replicated=True)
+    scrub = Scrub(LogAtRest(directory).survey_expected_contents(log.config), replicated=True)
     list(scrub.scan_in_steps())
-    assert (list(records_of(log)), verify(directory).problems, scrub.first_damage_message) == (offsets, [], "")
+    assert (list(records_of(log)), verify_log_directory(directory).problems, scrub.first_damage_message) == (
+        offsets,
+        [],
+        "",
+    )
 
 
 @pytest.mark.parametrize("gap", [5, SPAN_MAX - 1, SPAN_MAX + 5, 5 * SPAN_MAX])

@@ -45,8 +45,8 @@ def _append(log: Log, told: Told, *values: bytes | None, sequence: int = -1, key
 
 def _sync(log: Log, told: Told) -> None:
     log.sync()
-    told.durable_end = log.synced_end
-    if log.advance_high_watermark(log.synced_end):
+    told.durable_end = log.synced_end_offset
+    if log.advance_high_watermark(log.synced_end_offset):
         told.watermark = log.high_watermark
 
 
@@ -73,12 +73,12 @@ def _run(disk: MemoryDisk, told: Told, *, compacted: bool) -> None:
         told.compacted = True
         assert compact(log, NOW) > 0
     else:
-        log.delete_before(5)
+        log.delete_records_before(5)
         told.durable_start = 5
     for value in (b"l" * 90, b"m" * 90, b"n" * 90):
         _append(log, told, value)
     log.sync()
-    told.durable_end = log.synced_end
+    told.durable_end = log.synced_end_offset
     cut = log.end_offset - 2
     told.cutting_to, told.durable_end, told.written_end = cut, cut, cut
     log.truncate(cut)
@@ -94,11 +94,11 @@ def _run_with_journal(disk: MemoryDisk, told: Told, *, compacted: bool) -> None:
     changes: dict[str, Any] = {"compact": compacted, "min_cleanable_dirty_ratio": 0.0, "delete": False}
     world = SyncWorld(disk)
     neighbour = Served(world, 1, segment_bytes=1 << 20)
-    neighbour.syncer.allow_journal(True)
+    neighbour.syncer.set_journal_allowed(True)
 
     def start() -> Served:
         served = Served(world, 0, **changes)
-        served.syncer.allow_journal(True)
+        served.syncer.set_journal_allowed(True)
         return served
 
     def produce(served: Served, *values: bytes) -> None:
@@ -115,7 +115,7 @@ def _run_with_journal(disk: MemoryDisk, told: Told, *, compacted: bool) -> None:
         """Until the last record is durable only in the journal."""
         for number in range(5):
             produce(served, b"%d" % number)
-            if served.log.durability.stored_end < served.log.synced_end:
+            if served.log.durability.stored_end < served.log.synced_end_offset:
                 return
         raise AssertionError("the log does not use the journal")
 
@@ -131,7 +131,7 @@ def _run_with_journal(disk: MemoryDisk, told: Told, *, compacted: bool) -> None:
         told.compacted = True
         assert compact(served.log, NOW) > 0
     else:
-        told.durable_start = served.log.delete_before(5)
+        told.durable_start = served.log.delete_records_before(5)
     produce(served, b"l")
     until_in_journal(served)
     cut = served.log.end_offset - 1
@@ -179,13 +179,13 @@ def _check(log: Log, told: Told, *, process_crash: bool) -> None:
             assert log.high_watermark >= told.watermark
     last_sequence = -1
     for header, _data in batches_of(log):
-        assert log.epochs.epoch_at(max(header.base_offset, log.start_offset)) == header.leader_epoch
+        assert log.leader_epoch_cache.epoch_at(max(header.base_offset, log.start_offset)) == header.leader_epoch
         if header.producer_id == 7:
             last_sequence = header.last_sequence
-    state = log.producers.get(7)
+    state = log.producer_states.get(7)
     assert (state.batches[-1].last_sequence if state else -1) == last_sequence
     for offset in records:
-        segment, position = log.position_of(offset)
+        segment, position = log.segment_and_position_of(offset)
         found = next(header for _at, header in log.segments[segment].walk_batches(position))
         assert found.base_offset <= offset <= found.last_offset
 

@@ -43,7 +43,7 @@ def _switched(disk: MemoryDisk) -> Log:
     log = open_log(disk, flush="os")
     append(log, b"in between")
     log.sync()
-    log.configure(msgspec.structs.replace(log.config, flush="ack"))
+    log.update_config(msgspec.structs.replace(log.config, flush="ack"))
     return log
 
 
@@ -68,7 +68,7 @@ def test_what_the_next_process_vouches_for_outlives_a_power_cut_wherever_a_sync_
             again = disk.fork()
             log = start(again)
             log.sync()
-            told.durable_end = log.durable_end
+            told.durable_end = log.durable_end_offset
             if start is _switched:
                 told.sent.setdefault(log.end_offset - 1, []).append(b"in between")
             again.crash_host(content, kept)
@@ -109,7 +109,7 @@ def test_a_start_after_a_process_crash_writes_little_more_again_than_was_in_flig
     assert disk.written == 0 and before.size > 2 * durability.SAVE_BYTES
     log.sync()
     assert 0 < disk.written < 2 * durability.SAVE_BYTES
-    assert log.synced_end == 600
+    assert log.synced_end_offset == 600
     disk.written = 0
     append(log, b"more")
     log.sync()
@@ -181,7 +181,7 @@ def test_a_write_that_fails_leaves_the_doubt_and_nothing_is_vouched_for() -> Non
     disk.fail("write", LOG_FILE, errno.EIO)
     with pytest.raises(StorageError, match="cannot write"):
         log.sync()
-    assert log.synced_end <= before.durability.saved_end and log.durability.doubt is not None
+    assert log.synced_end_offset <= before.durability.saved_end and log.durability.doubt is not None
     assert log.sync() == 600
 
 

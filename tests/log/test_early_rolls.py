@@ -44,7 +44,7 @@ def fill_log(directory: Path, free: int, configs: dict[str, str], mib: int, *, f
 @pytest.mark.parametrize("follows", [False, True])
 def test_half_the_retention_frees_half_of_a_log_on_a_small_disk(tmp_path: Path, follows: bool) -> None:
     with closing(fill_log(tmp_path, 100 * MIB, {}, 4, follows=follows)) as log:
-        log.configure(LogConfig(retention_ms=8))
+        log.update_config(LogConfig(retention_ms=8))
         assert log.apply_retention(16) > 2_000_000
         assert log.start_offset == 8
 

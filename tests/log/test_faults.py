@@ -75,7 +75,7 @@ def test_a_write_error_whose_remains_cannot_be_cut_off_at_once_is_cut_off_before
 
 
 def test_a_roll_that_finds_no_space_leaves_the_log_as_it_was(disk: MemoryDisk, log: Log) -> None:
-    log.configure(open_log(MemoryDisk(), segment_bytes=300).config)
+    log.update_config(open_log(MemoryDisk(), segment_bytes=300).config)
     append(log, b"x" * 100)
     disk.fail("create", "00002.log", errno.ENOSPC)
     with pytest.raises(StorageError) as raised:
@@ -91,7 +91,7 @@ def test_an_index_that_cannot_be_written_costs_no_append(disk: MemoryDisk, log: 
     disk.fail("write", ".index", errno.ENOSPC, times=3)
     for number in range(10):
         append(log, b"%d" % number * 60)
-    assert log.position_of(8)[1] > 0
+    assert log.segment_and_position_of(8)[1] > 0
     assert len(records_of(log)) == 11
 
 
@@ -129,7 +129,7 @@ def test_a_failed_sync_fences_the_log_for_good_and_the_directory_says_so(disk: M
     with pytest.raises(StorageError) as raised:
         log.sync()
     assert str(raised.value.path) == LOG_FILE
-    assert log.synced_end == 1
+    assert log.synced_end_offset == 1
     for attempt in (lambda: append(log, b"third"), log.sync, lambda: log.become_leader(9)):
         with pytest.raises(StorageError, match="only those before offset 1"):
             attempt()
@@ -259,7 +259,7 @@ def test_a_failed_sync_names_no_other_offset_than_the_marker_that_stays(disk: Me
 
 def test_a_follower_that_fails_to_begin_in_the_middle_of_a_batch_is_fenced(disk: MemoryDisk) -> None:
     follower = open_log(disk)
-    follower.reset(1)
+    follower.clear_and_start_at(1)
     disk.fail("write", "log-start", errno.ENOSPC)
     with pytest.raises(StorageError):
         follower.append_fetched(batch(b"deleted", b"kept")[0], now_ms=0)
@@ -364,7 +364,7 @@ def test_an_index_that_cannot_be_used_is_written_anew(disk: MemoryDisk, damage: 
     again = open_log(disk, segment_bytes=1_000)
     assert records_of(again) == expected
     for offset in expected:
-        base, position = again.position_of(offset)
+        base, position = again.segment_and_position_of(offset)
         assert next(again.segments[base].walk_batches(position))[1].base_offset == offset
     if damage in ("garbage", "missing", "unreadable"):
         assert any(warning.startswith((DIRECTORY.as_posix(), "cannot read")) for warning in again.warnings)
@@ -388,7 +388,7 @@ def test_a_damaged_log_file_is_reported_by_name_and_byte_and_never_cut(disk: Mem
 def test_damage_below_the_recovery_point_is_reported_after_a_host_crash_too(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
     log.sync()
-    log.durability.write_recovery_point(log.synced_end)
+    log.durability.write_recovery_point(log.synced_end_offset)
     log.store.sync_directory()
     log.close(clean=False)
     disk.names[LOG_FILE].data[20] = 0

@@ -17,7 +17,7 @@ def test_a_whole_file_system_is_synced_and_each_file_asked(tmp_path: Path) -> No
     files = Files()
     fd = files.open(str(tmp_path / "log"), os.O_RDWR | os.O_CREAT)
     files.write_all(fd, [bytes(1 << 20)], 0)
-    assert files.dirty_bytes() > 0
+    assert files.dirty_page_cache_bytes() > 0
     files.begin_writing(fd)
     files.sync_all(str(tmp_path))
     files.check_writeback_error(fd)

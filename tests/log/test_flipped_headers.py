@@ -50,8 +50,8 @@ def test_a_replica_does_not_believe_a_flipped_offset_or_epoch(policy: str, rolle
         except DamageError:
             continue
         # A batch that is cut off like a torn write does no harm: the shorter log loses the election.
-        if (log.epoch, log.end_offset) != (5, 2):
-            believed.append((bit, log.epoch, log.end_offset))
+        if (log.leader_epoch, log.end_offset) != (5, 2):
+            believed.append((bit, log.leader_epoch, log.end_offset))
     assert believed == [(None, 5, 3)]
 
 

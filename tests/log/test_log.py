@@ -104,7 +104,7 @@ def test_segments_roll_by_size_by_age_and_by_a_full_index() -> None:
     for _ in range(4):
         append(log, b"i")
     assert list(log.segments)[-1] > 2
-    log.configure(LogConfig(segment_index_bytes=24, index_interval_bytes=1))
+    log.update_config(LogConfig(segment_index_bytes=24, index_interval_bytes=1))
     for _ in range(10):
         append(log, b"i")
     assert all(segment.index_count * 8 <= 24 for segment in log.segments.values())
@@ -175,9 +175,9 @@ def test_silent_producers_are_forgotten_in_time_and_then_may_begin_anywhere() ->
     log.become_leader(0)
     append(log, b"a", producer=(9, 0, 0))
     log.apply_retention(NOW + DAY - 1)
-    assert 9 in log.producers
+    assert 9 in log.producer_states
     log.apply_retention(NOW + DAY + 1)
-    assert 9 not in log.producers
+    assert 9 not in log.producer_states
     append(log, b"z", producer=(9, 0, 55))
 
 
@@ -200,7 +200,7 @@ def test_log_append_time_restamps_and_the_crc_still_holds() -> None:
     log.become_leader(0)
     assert append(log, b"a", b"b", timestamp=5).append_time_ms == NOW
     header, _data = batches_of(log)[0]
-    assert header.log_append_time and header.max_timestamp == NOW
+    assert header.has_log_append_time and header.max_timestamp == NOW
     assert find_offset(log, NOW) is None
     log.advance_high_watermark(2)
     assert find_offset(log, NOW) == (0, NOW, 0)
@@ -234,7 +234,7 @@ def test_the_first_record_not_older_than_a_time_is_found_inside_its_batch(codec:
     assert find_offset(log, -2) == (0, -1, 3)
     assert find_offset(log, -3) == (119, NOW + 392, 3)
     assert find_offset(log, -5) is None
-    log.delete_before(50)
+    log.delete_records_before(50)
     assert find_offset(log, 0) == (50, NOW + 162, 3)
     assert find_offset(log, -2) == (50, -1, 3)
 
@@ -276,7 +276,7 @@ def test_a_forced_compression_type_rebuilds_the_batch_and_keeps_its_producer(nam
     log.become_leader(0)
     for number in range(5):
         append(log, b"x" * 500, b"y", codec=number, producer=(3, 0, 2 * number))
-    assert {header.codec for header, _data in batches_of(log)} == {codec}
+    assert {header.compression_codec for header, _data in batches_of(log)} == {codec}
     assert append(log, b"x" * 500, b"y", codec=2, producer=(3, 0, 4)).duplicate
     assert records_of(log)[8] == b"x" * 500
 
@@ -369,7 +369,7 @@ def test_retention_by_age_and_size_takes_whole_segments_below_the_watermark(disk
     assert any(name.endswith(".deleted") for name in disk.names)
     log.apply_retention(NOW + 200_000)
     assert not any(name.endswith(".deleted") for name in disk.names)
-    log.configure(LogConfig(segment_bytes=300, retention_bytes=500, retention_ms=-1))
+    log.update_config(LogConfig(segment_bytes=300, retention_bytes=500, retention_ms=-1))
     for _ in range(10):
         append(log, b"y" * 100)
     log.advance_high_watermark(16)
@@ -387,16 +387,16 @@ def test_delete_records_moves_the_start_durably_and_removes_what_lies_below(disk
         append(log, b"x" * 100)
     log.advance_high_watermark(5)
     with pytest.raises(OffsetOutOfRangeError):
-        log.delete_before(6)
-    assert log.delete_before(3) == 3
-    assert log.delete_before(1) == 3
+        log.delete_records_before(6)
+    assert log.delete_records_before(3) == 3
+    assert log.delete_records_before(1) == 3
     assert min(records_of(log)) == 3
     assert next(iter(log.segments)) == 3
     log.sync()
     log.close(clean=False)
     disk.crash_host("lost", "lost")
     assert open_log(disk).start_offset == 3
-    assert log.delete_before(-1) == 5
+    assert log.delete_records_before(-1) == 5
 
 
 @pytest.mark.parametrize("watermark", [0, 20], ids=["in place", "by a new inode"])
@@ -409,15 +409,15 @@ def test_a_truncated_log_ends_where_it_was_cut_with_the_epochs_and_producers_of_
     log.sync()
     log.advance_high_watermark(watermark)
     expected = {offset: value for offset, value in records_of(log).items() if offset < 12}
-    open_before = disk.open(f"{DIRECTORY}/{log.position_of(13)[0]:020d}.log", 0)
+    open_before = disk.open(f"{DIRECTORY}/{log.segment_and_position_of(13)[0]:020d}.log", 0)
     content = disk.pread(open_before, 1 << 20, 0)
     log.truncate(12)
     if watermark:
         assert disk.pread(open_before, 1 << 20, 0) == content
-    assert (log.end_offset, log.high_watermark, log.synced_end) == (12, min(watermark, 12), 12)
+    assert (log.end_offset, log.high_watermark, log.synced_end_offset) == (12, min(watermark, 12), 12)
     assert records_of(log) == expected
-    assert log.epochs.entries == [(0, 0), (1, 5), (2, 10)]
-    assert log.producers.get(9).batches[-1].last_sequence == 11  # type: ignore[union-attr]
+    assert log.leader_epoch_cache.entries == [(0, 0), (1, 5), (2, 10)]
+    assert log.producer_states.get(9).batches[-1].last_sequence == 11  # type: ignore[union-attr]
     log.become_leader(7)
     append(log, b"new", producer=(9, 0, 12))
     log.close(clean=False)
@@ -445,7 +445,7 @@ def test_a_reset_log_is_empty_at_its_new_start_also_after_a_start(disk: MemoryDi
     log.become_leader(0)
     for _ in range(10):
         append(log, b"x" * 100)
-    log.reset(1_000)
+    log.clear_and_start_at(1_000)
     assert (log.start_offset, log.high_watermark, log.end_offset) == (1_000, 1_000, 1_000)
     log.become_leader(1)
     append(log, b"y")
@@ -465,7 +465,7 @@ def test_a_follower_appends_as_received_and_learns_epochs_and_producers() -> Non
     last = batches_of(leader)[-1][1]
     assert follower.append_fetched(last, now_ms=NOW) == 8
     assert records_of(follower) == records_of(leader)
-    assert follower.epochs.entries == leader.epochs.entries
+    assert follower.leader_epoch_cache.entries == leader.leader_epoch_cache.entries
     assert [bytes(part) for _h, part in batches_of(follower)] == [bytes(part) for _h, part in batches_of(leader)]
     with pytest.raises(CorruptMessageError):
         follower.append_fetched(last, now_ms=NOW)
@@ -474,7 +474,7 @@ def test_a_follower_appends_as_received_and_learns_epochs_and_producers() -> Non
     with pytest.raises(CorruptMessageError):
         follower.append_fetched(damaged, now_ms=NOW)
     assert follower.end_offset == 8
-    assert follower.producers.items()[0][1].batches == leader.producers.items()[0][1].batches
+    assert follower.producer_states.items()[0][1].batches == leader.producer_states.items()[0][1].batches
 
 
 def test_holes_of_a_compacted_leader_survive_a_power_cut_on_the_follower(disk: MemoryDisk) -> None:
@@ -506,10 +506,10 @@ def test_a_follower_that_begins_in_the_middle_of_a_batch_takes_it_whole_and_hide
         follower.become_leader(0)
         append(follower, b"never committed")
         follower.advance_high_watermark(1)
-        follower.delete_before(1)
+        follower.delete_records_before(1)
         assert follower.size
     else:
-        follower.reset(1)
+        follower.clear_and_start_at(1)
     data = b"".join(bytes(part) for _header, part in batches_of(leader))
     assert follower.append_fetched(data, now_ms=NOW) == 4
     assert (follower.start_offset, follower.high_watermark) == (1, 1)
@@ -530,7 +530,7 @@ def test_a_crash_while_a_follower_takes_such_a_batch_brings_no_deleted_record_ba
         follower.become_leader(0)
         append(follower, b"never committed")
         follower.advance_high_watermark(1)
-        follower.delete_before(1)
+        follower.delete_records_before(1)
         follower.close()
         follower = open_log(disk)
         assert follower.size
@@ -557,7 +557,7 @@ def trimmed(disk: MemoryDisk) -> Log:
         append(log, b"old")
     log.sync()
     log.advance_high_watermark(30)
-    log.delete_before(19)
+    log.delete_records_before(19)
     log.close()
     return open_log(disk)
 
@@ -660,19 +660,19 @@ def test_flush_decides_when_a_sync_is_due() -> None:
     log = open_log(MemoryDisk())
     log.become_leader(0)
     append(log, b"a")
-    assert log.is_sync_due(NOW) and log.durable_end == 0
+    assert log.is_sync_due(NOW) and log.durable_end_offset == 0
     log.sync()
-    assert not log.is_sync_due(NOW) and log.durable_end == 1
-    log.configure(LogConfig(flush="os"))
+    assert not log.is_sync_due(NOW) and log.durable_end_offset == 1
+    log.update_config(LogConfig(flush="os"))
     append(log, b"b")
-    assert not log.is_sync_due(NOW) and log.durable_end == 2
+    assert not log.is_sync_due(NOW) and log.durable_end_offset == 2
     log.roll()
     assert log.is_sync_due(NOW)
     handle = log.prepare_sync()
     assert handle is not None
     handle.run()
     assert log.on_synced(handle) == 2
-    log.configure(LogConfig(flush="interval", flush_ms=500, flush_messages=3))
+    log.update_config(LogConfig(flush="interval", flush_ms=500, flush_messages=3))
     append(log, b"c")
     assert log.is_sync_due(NOW)
     assert not log.is_sync_due(NOW + 499)
@@ -687,9 +687,14 @@ def test_flush_decides_when_a_sync_is_due() -> None:
 def test_epochs_follow_kafkas_rules() -> None:
     cache = EpochCache()
     assert cache.end_offset_for(0, 10) == (-1, -1)
-    assert cache.assign(2, 0) and not cache.assign(2, 5) and cache.assign(4, 6) and cache.assign(6, 6)
+    assert (
+        cache.record_epoch_start(2, 0)
+        and not cache.record_epoch_start(2, 5)
+        and cache.record_epoch_start(4, 6)
+        and cache.record_epoch_start(6, 6)
+    )
     assert cache.entries == [(2, 0), (6, 6)]
-    assert cache.assign(9, 11)
+    assert cache.record_epoch_start(9, 11)
     assert cache.end_offset_for(1, 20) == (1, 0)
     assert cache.end_offset_for(2, 20) == cache.end_offset_for(5, 20) == (2, 6)
     assert cache.end_offset_for(9, 20) == (9, 20)

@@ -86,14 +86,14 @@ def test_a_roll_and_its_recovery_point_sync_only_through_the_handle() -> None:
     disk.crash_host("lost", "kept")
     assert log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point).offset == 2
     assert log.store.read_decoded(names.EPOCHS, EpochCache.decode).entries == [(1, 0)]
-    assert log.store.read(names.METADATA, 100) == WHOLE
+    assert log.store.read_small_file(names.METADATA, 100) == WHOLE
 
 
 def test_a_power_cut_that_keeps_only_the_second_segment_leaves_no_gap() -> None:
     disk, log = rolled()
     disk.fdatasync(log.active_segment.fd)
     disk.crash_host("lost", "kept")
-    assert log.store.read(names.RECOVERY_POINT, 100) == b""
+    assert log.store.read_small_file(names.RECOVERY_POINT, 100) == b""
     assert open_log(disk).end_offset == 0
 
 
@@ -108,7 +108,7 @@ def test_the_recovery_point_waits_for_an_epoch_that_began_during_its_sync() -> N
     log.sync()
     assert log.durability.recovery_point == 3
     disk.crash_host("lost", "kept")
-    assert open_log(disk).epochs.entries == [(1, 0), (2, 2)]
+    assert open_log(disk).leader_epoch_cache.entries == [(1, 0), (2, 2)]
 
 
 def test_the_recovery_point_does_not_pass_a_truncation_during_its_sync() -> None:
@@ -127,7 +127,7 @@ def test_a_small_file_that_cannot_be_synced_only_keeps_the_recovery_point_low(na
     disk.fail("sync", name, errno.EIO)
     with pytest.raises(StorageError, match=name):
         log.sync()
-    assert (log.fatal_error, log.synced_end, log.durability.recovery_point) == (None, 2, 0)
+    assert (log.fatal_error, log.synced_end_offset, log.durability.recovery_point) == (None, 2, 0)
     log.roll()
     log.sync()
     disk.crash_host("lost", "kept")
@@ -184,7 +184,7 @@ def test_many_quick_restarts_leave_the_next_start_little_to_read_and_to_write_ag
     disk = MemoryDisk()
     for epoch in range(25):
         log = open_log(disk)
-        assert log.end_offset - max(log.snapshots.offsets, default=0) < SLOW_BATCHES
+        assert log.end_offset - max(log.producer_snapshots.offsets, default=0) < SLOW_BATCHES
         assert log.end_offset - log.durability.saved_end <= 20
         log.become_leader(epoch)
         for _ in range(20):

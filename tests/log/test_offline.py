@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from logeion.cli.main import cli as root
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from tests.log.world import append, open_log
 
 
@@ -105,7 +105,7 @@ def test_damage_is_told_by_file_and_exits_with_1(
     assert result.exit_code == 1, result.output
     assert str(path) in result.output and what in result.output
     assert result.stderr.startswith("error: ") and "\ntry: " in result.stderr
-    assert verify(directory).problems[0].path == str(path)
+    assert verify_log_directory(directory).problems[0].path == str(path)
 
 
 def test_dump_of_a_damaged_log_shows_what_comes_before_and_exits_with_1(directory: Path) -> None:

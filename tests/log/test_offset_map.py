@@ -35,8 +35,8 @@ def test_siphash_agrees_with_openssl(size: int) -> None:
 
 def test_each_map_hashes_with_a_secret_of_its_own() -> None:
     first, second = OffsetMap(0, 1).hash, OffsetMap(0, 1).hash
-    assert first.hash_short(b"key") != second.hash_short(b"key")
-    assert first.hash_long(b"key") != second.hash_long(b"key")
+    assert first.hash_short_key(b"key") != second.hash_short_key(b"key")
+    assert first.hash_long_key(b"key") != second.hash_long_key(b"key")
 
 
 def fill(latest: OffsetMap, hashes: list[tuple[int, int]]) -> bytes | None:
@@ -45,7 +45,7 @@ def fill(latest: OffsetMap, hashes: list[tuple[int, int]]) -> bytes | None:
     latest.begin_batch(header)
     for hashed in hashes:
         latest.stage_key_hash(*hashed, False)
-    latest.apply_staged(0, len(hashes))
+    latest.insert_staged_keys(0, len(hashes))
     return latest.read_keep_flags(header)
 
 
@@ -57,8 +57,8 @@ def test_each_of_96_bits_tells_two_keys_apart() -> None:
 @given(st.lists(st.binary(max_size=1), min_size=1))
 def test_a_full_map_knows_the_last_record_of_each_key(keys: list[bytes]) -> None:
     latest = OffsetMap(BASE, len(set(keys)))
-    hashes = [latest.hash.hash_short(key) for key in keys]
+    hashes = [latest.hash.hash_short_key(key) for key in keys]
     is_last = bytes(key not in keys[index + 1 :] for index, key in enumerate(keys))
     assert fill(latest, hashes) in (is_last, None)
     assert bytes(not latest.has_newer_record(*hashed, place) for place, hashed in enumerate(hashes, BASE)) == is_last
-    assert latest.room == 0 and not latest.has_newer_record(*latest.hash.hash_short(b"other"), 0)
+    assert latest.room == 0 and not latest.has_newer_record(*latest.hash.hash_short_key(b"other"), 0)

@@ -7,7 +7,7 @@ import errno
 import msgspec
 import pytest
 
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.config import LogConfig
 from logeion.log.formats import checkpoints, names
 from logeion.log.log import Log
@@ -59,14 +59,14 @@ def restart(disk: MemoryDisk) -> float:
     log = opened(disk)
     skipped = min(positions) / log.size
     log.advance_high_watermark(log.end_offset)
-    assert (log.end_offset, len(log.producers), log.epochs.entries) == (330, 4, [(1, 0)])
-    assert (log.active_segment.first_timestamp(), log.active_segment.max_timestamp_and_offset()) == (
+    assert (log.end_offset, len(log.producer_states), log.leader_epoch_cache.entries) == (330, 4, [(1, 0)])
+    assert (log.active_segment.first_batch_max_timestamp(), log.active_segment.max_timestamp_and_offset()) == (
         NOW,
         (NEWEST, NEWEST_AT),
     )
     assert [find_offset(log, NOW + delta)[0] for delta in (7, 320)] == [7, NEWEST_AT]
     log.close()
-    assert verify(DIRECTORY, disk).problems == []
+    assert verify_log_directory(DIRECTORY, disk).problems == []
     return skipped
 
 
@@ -87,8 +87,8 @@ def test_a_start_after_a_power_cut_skips_the_records_below_the_recovery_point(cr
 def test_an_index_that_does_not_match_the_recovery_point_is_written_anew(suffix: str, damage: str) -> None:
     disk, log = filled()
     name = log.active_segment.name + suffix
-    data = log.store.read(name, 1 << 20)
-    log.store.replace(name, data[:24] + bytes(24) + data[48:] if damage == "zeros" else data[:24], durable=True)
+    data = log.store.read_small_file(name, 1 << 20)
+    log.store.replace_file(name, data[:24] + bytes(24) + data[48:] if damage == "zeros" else data[:24], durable=True)
     if damage == "missing":
         log.store.unlink(name)
     disk.crash_host("lost", "kept")
@@ -99,7 +99,7 @@ def test_the_indexes_of_an_earlier_release_are_not_trusted() -> None:
     disk, log = filled()
     point = log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
     earlier = {"offset": point.offset, "boot_id": point.boot_id, "version": 0}
-    log.store.replace(names.RECOVERY_POINT, msgspec.json.encode(earlier), durable=True)
+    log.store.replace_file(names.RECOVERY_POINT, msgspec.json.encode(earlier), durable=True)
     disk.crash_host("lost", "kept")
     assert restart(disk) == 0
 
@@ -154,7 +154,7 @@ def test_an_abort_survives_a_failed_sync_of_its_index_and_a_process_crash(rolls:
     with pytest.raises(StorageError):
         log.sync() if rolls else log.advance_recovery_point()
     disk.crash_process()
-    evicted = disk.names[log.store.path(names.segment_stem(0) + names.TXN_INDEX)]
+    evicted = disk.names[log.store.file_path(names.segment_stem(0) + names.TXN_INDEX)]
     evicted.data[:] = bytes(len(evicted.data))
     settle(log := leader(disk))
     assert committed(log) == [2]
@@ -166,7 +166,7 @@ def test_an_abort_survives_a_failed_sync_of_its_index_whose_pages_are_dropped() 
     log.roll()
     disk.fail("sync", names.TXN_INDEX, errno.EIO)
     (handle := log.prepare_sync()).run()
-    evicted = disk.names[log.store.path(names.segment_stem(0) + names.TXN_INDEX)]
+    evicted = disk.names[log.store.file_path(names.segment_stem(0) + names.TXN_INDEX)]
     written, evicted.data[:] = bytes(evicted.data), bytes(len(evicted.data))
     with pytest.raises(StorageError):
         log.on_synced(handle)

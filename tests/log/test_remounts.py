@@ -62,7 +62,7 @@ def test_committed_records_may_be_lost_with_flush_os(crash: tuple[str, str], rep
     for _ in range(4):
         append(log, b"x" * 200)
     log.advance_high_watermark(log.end_offset)
-    disk.names[log.store.path(names.STATE)].sync()
+    disk.names[log.store.file_path(names.STATE)].sync()
     disk.crash_host(*crash)
     assert list(records_of(open_on(disk, "os", replicated=replicated)).values())[:3] == SYNCED
 
@@ -76,14 +76,14 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_refused_until_the_loss_is_ac
     for _ in range(2):
         with pytest.raises(DamageError, match="in synced records"):
             open_on(disk)
-    mending.accept_loss(Store(disk, str(DIRECTORY)), log.config)
+    mending.remove_damaged_batches(Store(disk, str(DIRECTORY)), log.config)
     assert list(records_of(open_on(disk)).values()) == [other for other in SYNCED if other != value]
 
 
 @pytest.mark.parametrize("has_id", [True, False])
 def test_zeros_in_place_of_acknowledged_records_are_refused(has_id: bool) -> None:
     disk, log = fill_volume(has_id=has_id)
-    at = log.position_of(2)[1]
+    at = log.segment_and_position_of(2)[1]
     disk.names[SEGMENT].write(at, bytes(log.active_segment.size - at))
     disk.crash_host("kept", "kept")
     with pytest.raises(DamageError):
@@ -128,7 +128,7 @@ def test_a_log_of_an_earlier_release_gets_the_mount_id_at_its_first_start_with_r
 def test_a_copy_of_a_running_log_may_end_inside_a_batch(copied: int, rebooted: bool) -> None:
     disk, log = fill_volume()
     log.durability.advance_saved_synced_end()
-    disk.names[SEGMENT].cut(log.position_of(2)[1] + copied)
+    disk.names[SEGMENT].cut(log.segment_and_position_of(2)[1] + copied)
     disk.device.is_remote = not rebooted
     disk.crash_host("kept", "kept")
     assert list(records_of(open_on(disk)).values()) == SYNCED[:2]
@@ -139,7 +139,7 @@ def test_a_copy_of_a_running_log_may_end_inside_a_batch(copied: int, rebooted: b
 def test_a_wrong_length_of_a_synced_batch_is_not_taken_for_the_end_of_a_copy(offset: int, rebooted: bool) -> None:
     disk, log = fill_volume()
     log.durability.advance_saved_synced_end()
-    at = log.position_of(offset)[1]
+    at = log.segment_and_position_of(offset)[1]
     disk.device.is_remote = not rebooted
     disk.crash_host("kept", "kept")
     disk.names[SEGMENT].data[at + 9] ^= 1

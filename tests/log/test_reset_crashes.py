@@ -27,7 +27,7 @@ def replica(disk: MemoryDisk) -> Log:
 def filled(disk: MemoryDisk, base: int, end: int) -> Log:
     """A log from ``START`` to ``end``, whose first segment begins at ``base``."""
     log = replica(disk)
-    log.reset(base)
+    log.clear_and_start_at(base)
     log.become_leader(1)
     for offset in range(base, end):
         if offset == START + 1:
@@ -35,7 +35,7 @@ def filled(disk: MemoryDisk, base: int, end: int) -> Log:
         append(log, b"old")
     log.sync()
     log.advance_high_watermark(end)
-    log.delete_before(START)
+    log.delete_records_before(START)
     log.close()
     return replica(disk)
 
@@ -57,7 +57,7 @@ def test_a_crash_leaves_a_prefix_of_the_old_log_or_the_new_log(base: int, end: i
         log = filled(disk := MemoryDisk(), base, end)
         disk.crash_at, allowed = disk.steps + steps, {(offset, offset)}
         try:
-            log.reset(offset)
+            log.clear_and_start_at(offset)
             done = True
         except Crash:
             done = False
@@ -78,7 +78,7 @@ def test_a_start_that_completes_a_reset_may_crash_too() -> None:
     log = filled(interrupted := MemoryDisk(), 3, 8)
     interrupted.fail("create", names.segment_stem(2), errno.EIO)
     with pytest.raises(StorageError):
-        log.reset(2)
+        log.clear_and_start_at(2)
     interrupted.heal()
     interrupted.sync_dir(str(DIRECTORY))
     images = {}
@@ -95,7 +95,7 @@ def test_a_start_that_completes_a_reset_may_crash_too() -> None:
 
 def test_a_first_segment_that_is_lost_after_a_reset_is_damage() -> None:
     log = filled(disk := MemoryDisk(), 3, 8)
-    log.reset(4)
+    log.clear_and_start_at(4)
     log.become_leader(2)
     append(log, b"new")
     log.roll()

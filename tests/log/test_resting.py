@@ -65,7 +65,7 @@ def test_a_log_at_rest_is_closed_without_a_write_and_opens_whole(tmp_path: Path)
     log.close()
     assert before == {path.name: path.stat().st_mtime_ns for path in (tmp_path / "orders-0").iterdir()}
     again = opened(tmp_path / "orders-0", OwnFiles())
-    assert records_of(again) == {0: b"a"} and again.epoch == 3 and not again.warnings
+    assert records_of(again) == {0: b"a"} and again.leader_epoch == 3 and not again.warnings
     again.close()
 
 
@@ -93,8 +93,8 @@ def test_a_log_that_cannot_wake_to_be_cut_is_not_given_up(tmp_path: Path) -> Non
         append(log, value)
     assert not log.close_files_if_idle() and log.close_files_if_idle()
     other = OwnFiles()
-    other.lock(log.store.path(LOCK))
-    for cut in (log.truncate, log.reset):
+    other.acquire_file_lock(log.store.file_path(LOCK))
+    for cut in (log.truncate, log.clear_and_start_at):
         with pytest.raises(StorageError, match="in use by another process"):
             cut(1)
     assert log.fatal_error is None
@@ -144,6 +144,6 @@ def test_a_search_that_stops_within_a_sealed_segment_leaves_no_file_open(tmp_pat
     log.roll()
     log.sync()
     before = len(files._open)
-    assert log.position_of(1)[0] == 0
+    assert log.segment_and_position_of(1)[0] == 0
     assert len(files._open) == before
     log.close()

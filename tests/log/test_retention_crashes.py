@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
@@ -41,8 +41,8 @@ def test_records_that_come_back_have_their_leader_epoch() -> None:
             after = disk.fork()
             after.crash_host(*crash)
             found = Log.open(DIRECTORY, CONFIG, files=after, now_ms=1, replicated=True)
-            assert found.epochs.epoch_at(found.start_offset) == 5, (step, crash)
-            assert verify(DIRECTORY, after).problems == [], (step, crash)
+            assert found.leader_epoch_cache.epoch_at(found.start_offset) == 5, (step, crash)
+            assert verify_log_directory(DIRECTORY, after).problems == [], (step, crash)
 
 
 @pytest.mark.parametrize("has_snapshots", [True, False])
@@ -57,13 +57,13 @@ def test_a_retry_of_a_removed_batch_is_not_stored_again(cause: str, has_snapshot
         log.advance_high_watermark(log.sync())
         if not has_snapshots:
             log.roll()
-            log.snapshots.drop_above(-1)
+            log.producer_snapshots.drop_above(-1)
         disk.crash_at, done = disk.steps + step, True
         try:
             if cause == "age":
                 log.apply_retention(NOW + 100)
             else:
-                log.delete_before(3)
+                log.delete_records_before(3)
                 log.retention.free_space_now()
         except Crash:
             done = False

@@ -15,7 +15,9 @@ from tests.log.test_reset_crashes import after_crashes
 from tests.log.world import DIRECTORY, NOW, append, compact, open_log, records_of, settle
 
 END = 8
-CUTS = pytest.mark.parametrize(("cut", "offset"), [(Log.reset, 0), (Log.reset, 2), (Log.truncate, 3)])
+CUTS = pytest.mark.parametrize(
+    ("cut", "offset"), [(Log.clear_and_start_at, 0), (Log.clear_and_start_at, 2), (Log.truncate, 3)]
+)
 
 
 def open_compacted(disk: MemoryDisk) -> Log:
@@ -79,8 +81,8 @@ def test_a_crash_during_a_cut_loses_no_earlier_record_and_brings_no_key_back(cut
 
 def test_a_start_drops_the_checkpoint_that_an_earlier_release_has_kept_through_a_reset() -> None:
     log = fill_and_compact(disk := MemoryDisk())
-    log.reset(0)
-    log.store.replace(names.CLEANER, checkpoints.encode_offset(END), durable=True)
+    log.clear_and_start_at(0)
+    log.store.replace_file(names.CLEANER, checkpoints.encode_offset_checkpoint(END), durable=True)
     delete_key(log)
     log.close()
     assert expire_tombstones(open_compacted(disk)) == {b"new"}
@@ -114,7 +116,7 @@ def test_a_start_lowers_a_recovery_point_above_the_end() -> None:
     size = log.active_segment.size
     append(log, b"removed")
     log.close()
-    disk.names[log.store.path(log.active_segment.name + names.LOG)].cut(size)
+    disk.names[log.store.file_path(log.active_segment.name + names.LOG)].cut(size)
     disk.sync_all(str(DIRECTORY))
     append(open_log(disk), b"never synced")
     disk.crash_host("zeroed", "kept")
@@ -129,7 +131,7 @@ def test_a_truncation_syncs_the_synced_end_that_a_killed_process_has_lowered() -
     log.sync()
     log.durability.advance_saved_synced_end()
     disk.sync_all(str(DIRECTORY))
-    disk.names[log.store.path(names.SYNCED_END)].write(0, checkpoints.encode_synced_end(1))
+    disk.names[log.store.file_path(names.SYNCED_END)].write(0, checkpoints.encode_synced_end(1))
     disk.crash_process()
     log = open_log(disk)
     log.truncate(1)
@@ -140,9 +142,9 @@ def test_a_truncation_syncs_the_synced_end_that_a_killed_process_has_lowered() -
 
 def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped() -> None:
     log = fill_and_compact(disk := MemoryDisk())
-    log.reset(0)
-    log.store.replace(names.CLEANER, checkpoints.encode_offset(END), durable=True)
-    log.store.replace(names.GAPS_END, checkpoints.encode_synced_end(END), durable=True)
+    log.clear_and_start_at(0)
+    log.store.replace_file(names.CLEANER, checkpoints.encode_offset_checkpoint(END), durable=True)
+    log.store.replace_file(names.GAPS_END, checkpoints.encode_synced_end(END), durable=True)
     disk.sync_all(str(DIRECTORY))
     disk.crash_process()
     delete_key(log := open_compacted(disk))

@@ -129,7 +129,7 @@ class LogMachine(RuleBasedStateMachine):
     @rule(share=st.floats(0, 1))
     def delete_records(self, share: float) -> None:
         offset = int(self.watermark * share)
-        self.log.delete_before(offset)
+        self.log.delete_records_before(offset)
         self.start = max(self.start, offset)
 
     @rule(ahead=st.integers(0, 10**9))
@@ -187,8 +187,8 @@ class LogMachine(RuleBasedStateMachine):
         assert log.size == sum(segment.size for segment in log.segments.values())
         for header, _data in batches_of(log):
             offset = max(header.base_offset, log.start_offset)
-            assert header.leader_epoch == self.values[offset][1] == log.epochs.epoch_at(offset)
-        state = log.producers.get(7)
+            assert header.leader_epoch == self.values[offset][1] == log.leader_epoch_cache.epoch_at(offset)
+        state = log.producer_states.get(7)
         kept = [entry for entry in self.sequences if entry[1] >= log.start_offset]
         if kept:
             assert state is not None and state.batches[-1].last_sequence == kept[-1][0]
@@ -201,7 +201,7 @@ class LogMachine(RuleBasedStateMachine):
         offset = self.log.start_offset
         seen: dict[int, bytes | None] = {}
         while True:
-            found = self.view.slice(offset, 400, end_segment=segment, end_position=position)
+            found = self.view.locate_batches(offset, 400, end_segment=segment, end_position=position)
             if found is None:
                 break
             data = self.disk.pread(found.fd, found.size, found.position)

@@ -25,7 +25,7 @@ from tests.wire.test_spans import RECORDS
 
 
 def put(log: Log, batch: bytes) -> None:
-    log.append(batch, read_header(batch), epoch=log.epoch, now_ms=NOW)
+    log.append(batch, read_header(batch), epoch=log.leader_epoch, now_ms=NOW)
 
 
 def table(log: Log) -> dict[bytes | None, bytes]:
@@ -54,7 +54,9 @@ def test_a_smaller_share_of_memory_takes_more_rounds() -> None:
             put(log, build_batch([Record(0, NOW, b"%d" % (number % 20), b"%d" % number)]))
         settle(log)
         expected = table(log)
-        rounds.append(len({log.store.read(names.CLEANER, 100) for _ in compaction(log, NOW, map_bytes=map_bytes)}))
+        rounds.append(
+            len({log.store.read_small_file(names.CLEANER, 100) for _ in compaction(log, NOW, map_bytes=map_bytes)})
+        )
         assert table(log) == expected
     assert rounds[0] == 1 < rounds[1]
 
@@ -74,7 +76,7 @@ def test_rounds_that_end_inside_segments_and_are_interrupted_change_no_keys_valu
     for later in range(12):
         steps = compaction(log, NOW + later)
         for _ in zip(range(chance.randrange(150)), steps, strict=False):
-            checkpoints.add(log.store.read(names.CLEANER, 100))
+            checkpoints.add(log.store.read_small_file(names.CLEANER, 100))
         steps.close()
         log.close()
         log = _log(disk, **small)
@@ -88,7 +90,7 @@ def test_the_last_batch_of_a_compaction_stays_without_its_records_until_another_
     log = _log(compact=False)
     append(log, b"a", key=b"x")
     append(log, b"b", key=None)
-    log.configure(replace(log.config, compact=True))
+    log.update_config(replace(log.config, compact=True))
     for expected in ([(0, 1), (1, 0)], [(0, 1), (2, 1)]):
         settle(log)
         compact(log, NOW)
@@ -101,7 +103,7 @@ def test_a_batch_whose_end_cannot_be_read_hides_no_older_record() -> None:
     append(log, b"good", key=b"x")
     sound = build_batch([Record(n, NOW, b"x", b"") for n in range(1_000)])
     put(log, pack_batch(read_header(sound), sound[HEADER_SIZE:-1]))
-    log.configure(replace(log.config, compact=True))
+    log.update_config(replace(log.config, compact=True))
     settle(log)
     assert compact(log, NOW) == 0
 
@@ -135,7 +137,7 @@ def test_a_search_goes_on_after_its_segments_were_replaced_or_deleted(timestamp:
     for _ in range(taken):
         next(steps)
     compact(log, NOW)
-    log.delete_before(12)
+    log.delete_records_before(12)
     assert finish(steps) == (30, NOW + 30, 0)
 
 
@@ -155,7 +157,7 @@ def test_records_that_claim_the_same_offset_are_compacted_by_their_own_keys() ->
     put(log, build_batch([Record(0, NOW, key, b"old") for key in (b"x", b"y", b"z")], last_offset=2))
     append(log, None, key=b"x")
     append(log, b"no key", key=None)
-    log.configure(replace(log.config, compact=True))
+    log.update_config(replace(log.config, compact=True))
     settle(log)
     compact(log, NOW)
     assert table(log) == {b"y": b"old", b"z": b"old"} and batches_of(log)[0][0].count == 2

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from logeion.log.checks import held
 from logeion.log.checks.at_rest import LogAtRest
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.config import LogConfig
 from logeion.log.disk.store import DamageError, Store
 from logeion.log.formats import checkpoints, names
 from logeion.log.log import Log
 from logeion.log.repair import mending
-from logeion.log.restart.tier import snapshot_at
+from logeion.log.restart.tier import producer_snapshot_at
 from logeion.log.transactions.producers import ProducerStates
 from logeion.wire.errors import MalformedError, OffsetOutOfRangeError, StorageError
 from tests.harness.disk import Crash
@@ -47,7 +47,7 @@ def filled(disk: MemoryDisk, tier_id: str = "a", *, first_ms: int = NOW) -> Log:
         append(log, b"x")
         append(log, b"y", **({"producer": EARLY, "timestamp": first_ms} if epoch == 1 else {}))
     log.advance_high_watermark(log.sync())
-    log.delete_before(1)
+    log.delete_records_before(1)
     return log
 
 
@@ -58,15 +58,17 @@ def offload(log: Log, offset: int = 4) -> Log:
 
 
 def offsets(log: Log) -> tuple[int, int, int]:
-    return log.start_offset, log.local_start, log.end_offset
+    return log.start_offset, log.local_start_offset, log.end_offset
 
 
 def configure(log: Log, **changes: Any) -> None:
-    log.configure(replace(log.config, **changes))
+    log.update_config(replace(log.config, **changes))
 
 
 def jump(log: Log, offset: int, log_start: int) -> None:
-    log.reset_to_remote(offset, log_start=log_start, epochs=[(0, 0), *EPOCHS], snapshot=snapshot_at(log.store, 4, NOW))
+    log.clear_and_start_at_remote_end(
+        offset, log_start=log_start, epochs=[(0, 0), *EPOCHS], snapshot=producer_snapshot_at(log.store, 4, NOW)
+    )
 
 
 def test_local_retention_removes_only_whole_segments_that_the_store_has() -> None:
@@ -78,12 +80,12 @@ def test_local_retention_removes_only_whole_segments_that_the_store_has() -> Non
     configure(log, file_delete_delay_ms=10)
     assert log.retention.is_due(CONFIG, NOW)
     log.apply_retention(NOW)
-    assert (offsets(log), list(log.segments), log.epochs.entries) == ((1, 4, 8), [4, 6], EPOCHS)
+    assert (offsets(log), list(log.segments), log.leader_epoch_cache.entries) == ((1, 4, 8), [4, 6], EPOCHS)
     assert not log.retention.is_due(CONFIG, NOW)
     assert log.retention.is_due(CONFIG, NOW + 10)
     assert [find_offset(log, when) for when in (-2, -4, 0)] == [(1, -1, 1), (4, -1, 3), (4, NOW, 3)]
     with pytest.raises(OffsetOutOfRangeError):
-        log.position_of(3)
+        log.segment_and_position_of(3)
 
 
 @pytest.mark.parametrize("void", [lambda log: log.truncate(7), lambda log: log.set_tier_id("b")])
@@ -96,10 +98,10 @@ def test_a_permission_ends_with_the_history_that_it_was_for(void: Callable[[Log]
 
 STEPS: dict[str, tuple[Callable[[Log], object], tuple[int, int, int]]] = {
     "local retention": (lambda log: offload(log, 6), (1, 6, 8)),
-    "delete remote records": (lambda log: log.delete_before(3), (3, 4, 8)),
-    "delete local records": (lambda log: log.delete_before(7), (7, 7, 8)),
+    "delete remote records": (lambda log: log.delete_records_before(3), (3, 4, 8)),
+    "delete local records": (lambda log: log.delete_records_before(7), (7, 7, 8)),
     "cut below the local start": (lambda log: log.truncate(3), (1, 1, 1)),
-    "reset": (lambda log: log.reset(5), (5, 5, 5)),
+    "reset": (lambda log: log.clear_and_start_at(5), (5, 5, 5)),
     "jump ahead": (lambda log: jump(log, 20, 2), (2, 20, 20)),
     "jump back": (lambda log: jump(log, 2, 0), (0, 2, 2)),
     "switch off": (lambda log: log.set_tier_id(""), (4, 4, 8)),
@@ -128,7 +130,7 @@ def test_a_crash_at_any_step_leaves_the_log_as_before_or_as_after(name: str) -> 
             if (image := (left.image(), len(allowed))) in seen:
                 continue
             seen.add(image)
-            extent = LogAtRest(DIRECTORY, left).read_extent()
+            extent = LogAtRest(DIRECTORY, left).read_offset_range_and_epochs()
             log = opened(left, None)
             start, local, end = offsets(log)
             assert (start, local, end) in allowed, (steps, crash)
@@ -137,8 +139,10 @@ def test_a_crash_at_any_step_leaves_the_log_as_before_or_as_after(name: str) -> 
             assert log.high_watermark >= local
             if start < local:
                 assert log.tier_id == "a"
-                assert 7 in log.producers
-                assert all(log.epochs.epoch_at(first) == epoch for epoch, first in EPOCHS if start <= first < end)
+                assert 7 in log.producer_states
+                assert all(
+                    log.leader_epoch_cache.epoch_at(first) == epoch for epoch, first in EPOCHS if start <= first < end
+                )
         if len(allowed) == 1:
             break
 
@@ -150,18 +154,20 @@ def test_any_small_file_may_be_lost(name: str, content: bytes | None, accepted: 
     disk = MemoryDisk()
     log = offload(filled(disk))
     log.close()
-    for lost in [entry.name for entry in log.store.list() if entry.name.endswith(name)]:
+    for lost in [entry.name for entry in log.store.list_entries() if entry.name.endswith(name)]:
         log.store.unlink(lost)
         if content:
-            log.store.replace(lost, content, durable=True)
+            log.store.replace_file(lost, content, durable=True)
     if name == names.TIER:
         assert name in mending.scrub_whole_log(log.store, CONFIG).first_damage_message
-        assert [problem.path for problem in verify(DIRECTORY, disk).problems] == [log.store.path(name)]
+        assert [problem.path for problem in verify_log_directory(DIRECTORY, disk).problems] == [
+            log.store.file_path(name)
+        ]
     if accepted:
-        assert mending.accept_loss(log.store, LogConfig()) == []
+        assert mending.remove_damaged_batches(log.store, LogConfig()) == []
         opened(disk, None).close()
     log = opened(disk)
-    assert (offsets(log), log.epochs.entries, log.tier_id) == ((1, 4, 8), EPOCHS, "a")
+    assert (offsets(log), log.leader_epoch_cache.entries, log.tier_id) == ((1, 4, 8), EPOCHS, "a")
     assert append(log, b"y", producer=EARLY).first_offset == 1
     assert not mending.scrub_whole_log(log.store, CONFIG).first_damage_message
 
@@ -170,11 +176,11 @@ def test_the_log_start_comes_from_no_segment_and_no_file_without_a_crc() -> None
     disk = MemoryDisk()
     log = offload(filled(disk))
     log.close()
-    log.store.replace(names.LOG_START, checkpoints.encode_offset(5), durable=True)
+    log.store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(5), durable=True)
     assert offsets(opened(disk.fork(), replicated=False)) == (1, 4, 8)
     log.store.unlink(names.STATE)
-    log.store.replace(names.TIER, b"damaged", durable=True)
-    assert mending.accept_loss(log.store, LogConfig()) == []
+    log.store.replace_file(names.TIER, b"damaged", durable=True)
+    assert mending.remove_damaged_batches(log.store, LogConfig()) == []
     assert offsets(opened(disk.fork(), None)) == (0, 4, 8)
     log.store.unlink(names.TIER)
     assert offsets(opened(disk, replicated=False)) == (0, 4, 8)
@@ -183,32 +189,32 @@ def test_the_log_start_comes_from_no_segment_and_no_file_without_a_crc() -> None
 def test_a_lost_first_segment_is_damage_and_costs_no_remote_record() -> None:
     disk = MemoryDisk()
     offload(filled(disk)).close()
-    report, store = verify(DIRECTORY, disk), Store(disk, str(DIRECTORY))
+    report, store = verify_log_directory(DIRECTORY, disk), Store(disk, str(DIRECTORY))
     assert (report.problems, report.notes) == ([], ["offsets 1 to 3 are only in the store, and were not checked"])
     store.unlink(names.segment_stem(4) + names.LOG)
-    assert verify(DIRECTORY, disk).problems
+    assert verify_log_directory(DIRECTORY, disk).problems
     for replicated in (True, False):
         with pytest.raises(DamageError, match="missing"):
             opened(disk, replicated=replicated)
-    assert [(hole.start, hole.end) for hole in mending.accept_loss(store, LogConfig())] == [(4, 6)]
+    assert [(hole.start, hole.end) for hole in mending.remove_damaged_batches(store, LogConfig())] == [(4, 6)]
     assert offsets(opened(disk)) == (1, 4, 8)
 
 
 def test_a_release_without_tiers_refuses_the_log_only_while_it_is_tiered() -> None:
     log = filled(MemoryDisk(), "")
-    before = log.store.read(names.STATE, 100)
+    before = log.store.read_small_file(names.STATE, 100)
     log.set_tier_id("a")
     assert names.looks_like_segment(names.TIER)
-    assert log.store.read(names.TIER, 1000)
+    assert log.store.read_small_file(names.TIER, 1000)
     log.set_tier_id("")
-    assert (log.store.read(names.STATE, 100), log.store.read(names.TIER, 1000)) == (before, None)
+    assert (log.store.read_small_file(names.STATE, 100), log.store.read_small_file(names.TIER, 1000)) == (before, None)
 
 
 def test_a_cut_at_the_local_start_keeps_producers_and_epochs() -> None:
     log = offload(filled(MemoryDisk()))
-    log.store.replace(names.segment_stem(4) + names.SNAPSHOT, b"", durable=False)
+    log.store.replace_file(names.segment_stem(4) + names.SNAPSHOT, b"", durable=False)
     log.truncate(4)
-    assert (offsets(log), log.epochs.entries, 7 in log.producers) == ((1, 4, 4), EPOCHS[:2], True)
+    assert (offsets(log), log.leader_epoch_cache.entries, 7 in log.producer_states) == ((1, 4, 4), EPOCHS[:2], True)
 
 
 def test_a_transaction_may_begin_below_the_local_start() -> None:
@@ -218,17 +224,19 @@ def test_a_transaction_may_begin_below_the_local_start() -> None:
     leader.roll()
     write(leader, 9)
     leader.advance_high_watermark(2)
-    assert offload(leader, 1).local_start == 0
+    assert offload(leader, 1).local_start_offset == 0
     follower = opened(disk)
     with pytest.raises(MalformedError):
-        follower.reset_to_remote(1, log_start=0, epochs=[(1, 0)], snapshot=b"damaged")
-    follower.reset_to_remote(1, log_start=0, epochs=[(1, 0)], snapshot=snapshot_at(leader.store, 1, NOW))
+        follower.clear_and_start_at_remote_end(1, log_start=0, epochs=[(1, 0)], snapshot=b"damaged")
+    follower.clear_and_start_at_remote_end(
+        1, log_start=0, epochs=[(1, 0)], snapshot=producer_snapshot_at(leader.store, 1, NOW)
+    )
     disk.crash_host("lost", "lost")
     follower = opened(disk)
     follower.append_fetched(batches_of(leader)[1][1], now_ms=NOW)
-    assert (follower.last_stable_offset, follower.watermark.stable_position()) == (0, (1, 0))
+    assert (follower.last_stable_offset, follower.watermark.last_stable_file_position()) == (0, (1, 0))
     end_transaction(follower, 9, commit=False)
-    assert [abort[:3] for abort in follower.aborts.read_aborts_from(0)] == [(9, 0, 2)]
+    assert [abort[:3] for abort in follower.aborted_transactions.read_aborts_from(0)] == [(9, 0, 2)]
     assert not mending.scrub_whole_log(follower.store, CONFIG).first_damage_message
 
 
@@ -238,10 +246,13 @@ def test_a_torn_snapshot_is_made_again() -> None:
     log.roll()
     append(log, b"z", producer=(9, 0, 0))
     for base in (4, 6, 9):
-        log.store.replace(names.segment_stem(base) + names.SNAPSHOT, bytes(10), durable=False)
-    assert ProducerStates.decode_snapshot(snapshot_at(log.store, 9, NOW)).items() == log.producers.items()[:2]
+        log.store.replace_file(names.segment_stem(base) + names.SNAPSHOT, bytes(10), durable=False)
+    assert (
+        ProducerStates.decode_snapshot(producer_snapshot_at(log.store, 9, NOW)).items()
+        == log.producer_states.items()[:2]
+    )
     with pytest.raises(StorageError, match="no segment begins at offset 2"):
-        snapshot_at(log.store, 2, NOW)
+        producer_snapshot_at(log.store, 2, NOW)
 
 
 def test_total_retention_without_the_store_spares_younger_remote_records() -> None:
@@ -294,7 +305,7 @@ def test_local_retention_makes_room_on_a_full_disk() -> None:
     disk.heal()
     disk.crash_host("lost", "kept")
     log = opened(disk)
-    assert (offsets(log), log.epochs.entries, 7 in log.producers) == ((1, 4, 8), EPOCHS, True)
+    assert (offsets(log), log.leader_epoch_cache.entries, 7 in log.producer_states) == ((1, 4, 8), EPOCHS, True)
 
 
 def test_no_segment_goes_if_its_removal_cannot_be_recorded() -> None:
@@ -327,7 +338,11 @@ def test_a_power_cut_spares_the_remote_part_of_a_log_that_was_never_synced(crash
     offload(log, 2)
     disk.crash_host(*crash)
     log = opened(disk)
-    assert (offsets(log)[:2], log.epochs.entries[:2], 0 in log.producers) == ((0, 2), [(0, 0), (1, 1)], True)
+    assert (offsets(log)[:2], log.leader_epoch_cache.entries[:2], 0 in log.producer_states) == (
+        (0, 2),
+        [(0, 0), (1, 1)],
+        True,
+    )
 
 
 def test_a_log_whose_reset_was_interrupted_does_not_count_as_gone() -> None:
@@ -337,7 +352,7 @@ def test_a_log_whose_reset_was_interrupted_does_not_count_as_gone() -> None:
         held.write_held_file(log.store, (TOPIC_ID, 0))
         disk.crash_at = disk.steps + steps
         try:
-            log.reset(0)
+            log.clear_and_start_at(0)
             break
         except Crash:
             assert not held.is_log_lost(Store(disk.fork(), str(DIRECTORY)), (TOPIC_ID, 0)), steps

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.log.checks.dump import dump_batches
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.formats import txn_index
 from logeion.log.formats.txn_index import Ended
 from logeion.log.log import Log
@@ -27,7 +27,7 @@ from logeion.wire.errors import (
     StorageError,
     TransactionCoordinatorFencedError,
 )
-from logeion.wire.markers import build_marker, read_marker
+from logeion.wire.markers import build_txn_marker_batch, read_txn_marker
 from logeion.wire.records import Record, build_batch, read_records
 from tests.harness.disk import Crash
 from tests.log.disk import HOST_CRASHES, MemoryDisk
@@ -59,7 +59,9 @@ def write(log: Log, producer: int, key: bytes = b"k", epoch: int = 0, sequence: 
 
 
 def end(log: Log, producer: int, commit: bool, epoch: int = 0, coordinator: int = 0) -> int:
-    return put(log, build_marker(producer, epoch, commit=commit, coordinator_epoch=coordinator, timestamp=NOW))
+    return put(
+        log, build_txn_marker_batch(producer, epoch, commit=commit, coordinator_epoch=coordinator, timestamp=NOW)
+    )
 
 
 def settle(log: Log) -> None:
@@ -80,7 +82,7 @@ def aborted_in(log: Log, view: LogView, piece: ByteRange) -> list[Ended] | None:
     return view.aborted_transactions(
         piece,
         last_stable=log.last_stable_offset,
-        last_abort=log.aborts.last_offset,
+        last_abort=log.aborted_transactions.last_offset,
         end_segment=log.watermark.file_position()[0],
     )
 
@@ -88,9 +90,9 @@ def aborted_in(log: Log, view: LogView, piece: ByteRange) -> list[Ended] | None:
 def committed(log: Log, size: int = 300) -> list[int]:
     """The offsets that a client gets which remembers nothing from one fetch to the next."""
     found: list[int] = []
-    offset, (segment, position) = log.start_offset, log.watermark.stable_position()
+    offset, (segment, position) = log.start_offset, log.watermark.last_stable_file_position()
     with closing(view_of(log)) as view:
-        while piece := view.slice(offset, size, end_segment=segment, end_position=position):
+        while piece := view.locate_batches(offset, size, end_segment=segment, end_position=position):
             data, listed = piece.read(), aborted_in(log, view, piece)
             piece.release()
             assert listed is not None
@@ -98,7 +100,7 @@ def committed(log: Log, size: int = 300) -> list[int]:
             for at, header in iter_headers(data):
                 while listed and listed[0].first_offset <= header.last_offset:
                     dropping.add(listed.pop(0).producer_id)
-                if header.is_control and read_marker(data[at:], header) == (False, 0):
+                if header.is_control and read_txn_marker(data[at:], header) == (False, 0):
                     dropping.discard(header.producer_id)
                 elif header.producer_id not in dropping:
                     found += [record.offset for record in read_records(data[at : at + header.size], max_bytes=1000)]
@@ -143,7 +145,7 @@ def test_a_marker_fences_older_producers_and_coordinators_also_after_a_restart(c
 def test_no_setting_of_the_topic_refuses_or_changes_a_marker() -> None:
     log = leader(max_message_bytes=10, compression_type="gzip")
     end(log, 1, True)
-    assert [header.codec for header in markers_of(log)] == [0]
+    assert [header.compression_codec for header in markers_of(log)] == [0]
 
 
 def test_an_open_transaction_outlives_its_records_and_the_expiry_of_producers() -> None:
@@ -154,7 +156,7 @@ def test_an_open_transaction_outlives_its_records_and_the_expiry_of_producers() 
     write(log, -1)
     settle(log)
     assert (log.start_offset, log.last_stable_offset, log.high_watermark) == (1, 1, 2)
-    after_restart = ProducerStates.decode_snapshot(log.producers.encode_snapshot())
+    after_restart = ProducerStates.decode_snapshot(log.producer_states.encode_snapshot())
     assert after_restart.first_open_txn_offset() == 0
 
 
@@ -179,7 +181,7 @@ def test_a_slice_of_a_segment_that_is_compacted_meanwhile_must_be_taken_again() 
     end(log, 1, False)
     settle(log)
     view = view_of(log)
-    piece = view.slice(0, 1000, end_segment=0, end_position=log.size)
+    piece = view.locate_batches(0, 1000, end_segment=0, end_position=log.size)
     assert piece is not None and aborted_in(log, view, piece) == [Ended(1, 0, 1, 2)]
     compact_all(log)
     assert aborted_in(log, view, piece) is None
@@ -194,7 +196,7 @@ def test_verify_finds_a_wrong_index_and_a_start_writes_it_again(damage: bytes, d
     log.close()
     assert [row.get("marker") for row in dump_batches(DIRECTORY, files=disk)] == [None, "COMMIT", None, "ABORT", None]
     disk.replace_file(INDEX, damage, durable=True)
-    report = verify(DIRECTORY, disk)
+    report = verify_log_directory(DIRECTORY, disk)
     assert [problem.path for problem in report.problems] == [INDEX]
     assert report.notes == ["producer 2 has an open transaction from offset 4"]
     for name in [name for name in disk.names if name.endswith(deleted)]:
@@ -217,7 +219,7 @@ def test_the_search_in_an_index_finds_all_later_entries_also_in_a_shortened_file
 def test_any_control_record_is_a_marker_or_none_or_a_typed_error(key: bytes | None, value: bytes | None) -> None:
     batch = build_batch([Record(0, NOW, key, value)], control=True)
     with suppress(CorruptMessageError):
-        assert (read_marker(batch, read_header(batch)) is None) == ((key or b"")[2:4] not in (b"\0\0", b"\0\1"))
+        assert (read_txn_marker(batch, read_header(batch)) is None) == ((key or b"")[2:4] not in (b"\0\0", b"\0\1"))
 
 
 class Life:
@@ -267,7 +269,7 @@ class Life:
             self.compacted_to = max(self.compacted_to, log.last_stable_offset)
             compact(log, self.now_ms)
         else:
-            log.delete_before(chance.randint(0, log.high_watermark))
+            log.delete_records_before(chance.randint(0, log.high_watermark))
 
     def step(self) -> None:
         chance, disk = self.chance, self.disk
@@ -318,14 +320,16 @@ def live(seed: int) -> None:
     for producer in range(3):
         life.end(producer)
     follower = leader()
-    follower.reset(life.log.start_offset)
+    follower.clear_and_start_at(life.log.start_offset)
     follower.append_fetched(b"".join(data for _header, data in batches_of(life.log)), now_ms=NOW)
     for log in (life.log, follower):
         settle(log)
         assert log.last_stable_offset == len(life.given)
         life.check(log)
         assert not [
-            problem for problem in verify(DIRECTORY, log.store.files).problems if problem.path.endswith(".txnindex")
+            problem
+            for problem in verify_log_directory(DIRECTORY, log.store.files).problems
+            if problem.path.endswith(".txnindex")
         ]
 
 

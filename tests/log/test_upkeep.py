@@ -49,7 +49,7 @@ def test_a_batch_that_compaction_empties_keeps_its_newest_timestamp() -> None:
 
 def test_retention_goes_on_over_a_segment_that_compaction_has_emptied() -> None:
     log = _emptied(MemoryDisk())
-    log.configure(LogConfig(compact=True, retention_ms=DAY, segment_bytes=400))
+    log.update_config(LogConfig(compact=True, retention_ms=DAY, segment_bytes=400))
     log.apply_retention(NOW + DAY - 1)
     assert log.start_offset == 0
     log.apply_retention(NOW + DAY + 1)
@@ -109,7 +109,7 @@ def test_max_compaction_lag_closes_the_active_segment_when_a_later_record_comes(
     append(log, b"c", key=b"x", timestamp=NOW + HOUR + 1)
     assert list(log.segments) == [0, 2]
     # a topic that is not compacted minds segment.ms alone
-    log.configure(LogConfig(max_compaction_lag_ms=HOUR, segment_bytes=10_000, timestamp_after_max_ms=DAY))
+    log.update_config(LogConfig(max_compaction_lag_ms=HOUR, segment_bytes=10_000, timestamp_after_max_ms=DAY))
     append(log, b"c", key=b"x", timestamp=NOW + HOUR * 3)
     assert list(log.segments) == [0, 2]
 

@@ -43,12 +43,12 @@ def open_log(files: Files | None, directory: Path = DIRECTORY, **changes: object
 def append(log: Log, *values: bytes | None, **options: object) -> AppendInfo:
     """Append one batch in the log's epoch."""
     view, header = batch(*values, **options)  # type: ignore[arg-type]
-    return log.append(view, header, epoch=log.epoch, now_ms=NOW)
+    return log.append(view, header, epoch=log.leader_epoch, now_ms=NOW)
 
 
 def append_all(log: Log, *batches: tuple[memoryview, BatchHeader]) -> list[AppendInfo | LogeionError]:
     """Append a mailbox."""
-    return log.append_many(list(batches), epoch=log.epoch, now_ms=NOW)
+    return log.append_many(list(batches), epoch=log.leader_epoch, now_ms=NOW)
 
 
 def settle(log: Log) -> None:

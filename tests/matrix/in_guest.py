@@ -88,7 +88,7 @@ def test_a_mounted_disk_that_ignores_case_is_known(tmp_path: Path) -> None:
     run("mount", "-o", "loop", image, point)
     try:
         (point / "meta.properties").touch()
-        assert host.ignores_case(point) and not host.ignores_case(tmp_path)
+        assert host.is_case_insensitive(point) and not host.is_case_insensitive(tmp_path)
         assert not host.can_sync_all(str(point))
         with (point / "meta.properties").open() as file:
             host.sync_data(file.fileno())

@@ -19,7 +19,7 @@ import logeion
 from logeion import Acl
 from logeion.actors.controller.storage import DIRECTORY
 from logeion.client.admin.controller import Controller
-from logeion.client.admin.mirror_source import source_cluster, source_from_settings
+from logeion.client.admin.mirror_source import build_source_cluster, source_from_settings
 from logeion.client.admin.mirrors import MIRRORS
 from logeion.log.checks.dump import dump_batches
 from logeion.wire import apis, errors
@@ -218,7 +218,7 @@ async def test_a_stored_source_is_reached_without_its_files(
     assert bool(secrets.texts) == (protocol == "SASL_SSL")
     for path in paths.values():
         Path(path).unlink()
-    cluster = source_cluster(source, secrets, scratch=tmp_path)
+    cluster = build_source_cluster(source, secrets, scratch=tmp_path)
     try:
         await cluster.start()
         assert cluster.metadata.cluster_id and not list(tmp_path.iterdir())

@@ -13,7 +13,7 @@ import pytest
 
 import logeion
 from logeion import streams
-from logeion.launcher import spawn
+from logeion.launcher import spawn_logged_process
 from tests.harness import peers
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
@@ -135,7 +135,7 @@ def test_kafka_streams_counts_each_record_once(kafka: str, tmp_path: Path) -> No
     @contextlib.contextmanager
     def program() -> Iterator[None]:
         java, *rest = peers.java_program("StreamsCount", move.address, "words", str(state), "0")
-        process = spawn([java, f"-Djava.io.tmpdir={tmp_path}", *rest], log, start_new_session=True)
+        process = spawn_logged_process([java, f"-Djava.io.tmpdir={tmp_path}", *rest], log, start_new_session=True)
         try:
             yield
         finally:

@@ -10,8 +10,8 @@ import logeion
 from logeion.actors.metadata.features import OFFERED, SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage
 from logeion.actors.mirror.copier import format_source_error
-from logeion.actors.rules.mirrors import check_options
-from logeion.client.admin.mirror_source import source_cluster
+from logeion.actors.rules.mirrors import check_nodes_support_options
+from logeion.client.admin.mirror_source import build_source_cluster
 from logeion.client.errors import ClientError, ConnectError
 from logeion.testing import broker
 from logeion.wire import apis
@@ -49,13 +49,13 @@ def create(**options):
 )
 def test_an_option_is_refused_until_all_nodes_know_it(change):
     with pytest.raises(InvalidRequestError, match="upgrade all nodes"):
-        check_options(cluster_of(OFFERED, SUPPORTED), change)
-    check_options(cluster_of(OFFERED, OFFERED), change)
+        check_nodes_support_options(cluster_of(OFFERED, SUPPORTED), change)
+    check_nodes_support_options(cluster_of(OFFERED, OFFERED), change)
 
 
 @pytest.mark.parametrize("change", [create(topics=("t",)), Alter("m", bytes_per_second=1)])
 def test_an_older_node_does_not_prevent_a_change_without_these_options(change):
-    check_options(cluster_of(OFFERED, SUPPORTED), change)
+    check_nodes_support_options(cluster_of(OFFERED, SUPPORTED), change)
 
 
 def test_only_the_advice_for_a_broker_that_is_down_is_replaced():
@@ -68,7 +68,7 @@ def test_the_advice_for_a_source_without_tls_is_kept():
     async def connect():
         async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1") as server:
             address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            source = source_cluster(Source(address, security_protocol="SSL"), Secrets())
+            source = build_source_cluster(Source(address, security_protocol="SSL"), Secrets())
             try:
                 await source.start()
             finally:

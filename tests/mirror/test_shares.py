@@ -5,7 +5,7 @@ import pytest
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
 from logeion.actors.metadata.mirrors import MirrorChanged, MirrorStop
 from logeion.actors.mirror import shares
-from logeion.client.admin.mirror_rules import longer_retention
+from logeion.client.admin.mirror_rules import longer_retention_settings
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.mirrors import COPYING, MirrorDefinition, MirrorDescription, PartitionStatus, Source
 
@@ -48,7 +48,7 @@ def test_a_topic_is_copied_only_with_its_sources_id_and_has_a_tombstone_limit_on
 
 @pytest.mark.parametrize(("policy", "is_known"), [("compact", True), ("compact,delete", False)])
 def test_a_copy_that_keeps_all_records_of_a_compacted_source_has_the_tombstone_limit_too(policy, is_known):
-    kept = longer_retention({"cleanup.policy": policy}, {"cleanup.policy": "delete"})
+    kept = longer_retention_settings({"cleanup.policy": policy}, {"cleanup.policy": "delete"})
     image = led_by(1)
     image.apply_all(setting(*each) for each in (("delete.retention.ms", "5"), (SOURCE_ID, "theirs"), *kept.items()))
     [(_, assigned)] = shares.mirrored_partitions(image, "old")

@@ -61,7 +61,7 @@ class Pair(contextlib.ExitStack):
 
     def round(self, *, final: bool = False, **options: Any) -> Sync:
         sync = Sync(self.definition, self.there, self.here, **{"memory": self.memory} | options)
-        self.run(sync.run_round(final))
+        self.run(sync.run_sync_round(final))
         return sync
 
     def own_settings(self, suffix: str = "") -> dict[str, str | None]:
@@ -70,7 +70,9 @@ class Pair(contextlib.ExitStack):
 
     def copy_to(self, end: int) -> None:
         now = self.run(wait_for_mirror_mark(self.here, RESTORE, [self.name]))[self.first]
-        copy = PartitionCopy(topic_id=self.here.metadata.topic(self.name).topic_id, expected_end=now, pad_to=end)
+        copy = PartitionCopy(
+            topic_id=self.here.metadata.require_topic(self.name).topic_id, expected_end=now, pad_to=end
+        )
         assert self.run(copy_records(self.here, 1, RESTORE, [copy]))[0].end == end
 
     def begin(self, end: int) -> None:
@@ -82,7 +84,7 @@ class Pair(contextlib.ExitStack):
         self.run(GroupOffsets(cluster).commit(self.name, *({self.first: value} for value in (offset, "text", epoch))))
 
     def committed(self) -> CommittedOffset | None:
-        return self.run(GroupOffsets(self.here).committed(self.name)).get(self.first)
+        return self.run(GroupOffsets(self.here).fetch_offsets_with_metadata(self.name)).get(self.first)
 
 
 @pytest.fixture
@@ -277,7 +279,7 @@ def test_acls_follow_on_request_and_ours_are_kept(pair: Pair) -> None:
     sync = pair.round()
     assert set(pair.run(target.acls())) == {revoked, ours, *lasting}
     pair.run(source.delete_acls([revoked]))
-    pair.run(sync.run_round())
+    pair.run(sync.run_sync_round())
     assert set(pair.run(target.acls())) == {ours, *lasting}
     only_here, denied, no_write = sync.notes
     assert only_here == f"ACLs that the source lacks are kept (User:bob read topic {name})"
@@ -387,7 +389,7 @@ def test_a_copy_that_outlives_its_source_keeps_its_denials(pair: Pair) -> None:
     sync = pair.round()
     pair.run(source.delete_topic(gone))
     pair.run(source.delete_acls([kept, lifted]))
-    pair.run(sync.run_round())
+    pair.run(sync.run_sync_round())
     assert {kept, lifted}.intersection(pair.run(Admin(pair.here).acls())) == {kept}
 
 

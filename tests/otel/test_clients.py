@@ -139,7 +139,7 @@ def test_ever_new_names_do_not_grow_a_counter(monkeypatch: pytest.MonkeyPatch) -
     counter = telemetry.Counter("failed", "", "", *telemetry.FAILED.labels)
     for number in (*range(10_005), 0):
         counter.add(1, f"group-{number}", "topic", "KeyError")
-    totals = counter.read()
+    totals = counter.read_samples()
     assert len(totals) == 10_001
     assert (totals["group-0", "topic", "KeyError"], totals["", "", "KeyError"]) == (2, 5)
 

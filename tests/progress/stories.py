@@ -42,7 +42,7 @@ class Story:
             return self.positions()
 
         self.watch = GroupWatch(read)
-        self.watch.add("g")
+        self.watch.watch_group("g")
 
     def positions(self) -> m.GroupPositions:
         topics = {ORDERS: list(self.committed.items())} if self.committed else {}
@@ -67,13 +67,15 @@ class Story:
                 if read[number]:
                     position = self.committed.get(number, 0)
                     if position >= self.fetched:
-                        self.gaps.record_gap((ORDERS, number), "app", position, self.start, self.now)
+                        self.gaps.record_out_of_range_fetch((ORDERS, number), "app", position, self.start, self.now)
                         position = max(position, self.start)
                     self.committed[number] = min(position + read[number], self.ends[number])
                     self.watch.mark_changed("g")
             logs = {(ORDERS, number): self._describe_log(number) for number in (0, 1)}
             self.watch.begin_sample(logs)
-            self.watch.add_gaps(self.gaps.list_recent(set(self.watch.list_topics_needing_gaps(self.now)), self.now))
+            self.watch.add_out_of_range_fetches(
+                self.gaps.list_recent(set(self.watch.list_topics_needing_gaps(self.now)), self.now)
+            )
             reports = finish(self.watch.sample_progress(list(self.watch.groups), self.image, self.now))
             self.missed += [report.count for report in reports]
             self.watch.drop_empty_groups(self.now)
@@ -90,7 +92,7 @@ class Story:
         return m.LogEnds(ORDERS, number, self.start, end, 0, held_back, 0, self.markers, 7, 1)
 
     def _look(self, logs) -> None:
-        group = self.watch.add_history(self.positions(), self.now)
+        group = self.watch.with_progress_history(self.positions(), self.now)
         # All records are years old, as in a replay.
         timestamps = {(ORDERS, number, offset): 0 for number, offset in self.committed.items()}
         offsets = Offsets(logs=logs, groups=[group], at_ms=10**12, timestamps=timestamps, transactions={7: "bank"})
@@ -327,7 +329,7 @@ def a_reset_to_the_end_and_a_trim_between_two_samples(story):
     story.run(10 * MINUTE)
     story.committed, story.start = {0: 600, 1: 600}, 600
     story.watch.mark_changed("g")
-    story.gaps.record_gap((ORDERS, 0), "another", 300, 600, story.now)
+    story.gaps.record_out_of_range_fetch((ORDERS, 0), "another", 300, 600, story.now)
     story.run(10 * MINUTE)
 
 
@@ -355,7 +357,7 @@ def retention_deletes_what_a_slow_consumer_has_fetched(story):
     story.run(10 * MINUTE, read=(1, 1))
     story.start = story.fetched = 100
     story.run(6 * MINUTE, read=(1, 1))
-    story.gaps.record_gap((ORDERS, 0), "another", 99, 100, story.now)
+    story.gaps.record_out_of_range_fetch((ORDERS, 0), "another", 99, 100, story.now)
     story.run(4 * MINUTE, read=(1, 1))
     assert not story.missed
 

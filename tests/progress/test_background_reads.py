@@ -23,15 +23,15 @@ async def test_a_thread_does_the_cold_read_and_an_unchanged_log_is_neither_read_
     await house.until(lambda: leader.log.is_suspended or leader.close_files_if_idle())
     files = leader.log.active_segment.store.files
     monkeypatch.setattr(files, "read_exactly", read := Mock(wraps=files.read_exactly))
-    monkeypatch.setattr(system.files, "is_cached", lambda *_: bool(loaders))
+    monkeypatch.setattr(system.files, "is_in_page_cache", lambda *_: bool(loaders))
     monkeypatch.setattr(system.files, "load", lambda *_: loaders.append(threading.current_thread()))
     reads = SearchReads(system)
-    assert describe_logs([house.other], SAMPLE, reads.may_read).logs[0].end == 1
-    assert not read.called and not leader.records_end.is_exact
+    assert describe_logs([house.other], SAMPLE, reads.check_cached_or_prefetch).logs[0].end == 1
+    assert not read.called and not leader.last_record_finder.is_exact
     await house.until(lambda: not reads._loading)
     assert loaders and threading.current_thread() not in loaders
-    describe_logs([house.other], SAMPLE, reads.may_read)
-    assert read.called and leader.records_end.is_exact
+    describe_logs([house.other], SAMPLE, reads.check_cached_or_prefetch)
+    assert read.called and leader.last_record_finder.is_exact
     read.reset_mock()
     describe_logs([house.other], SAMPLE, probe := Mock())
     assert not read.called and not probe.called and leader.log.is_suspended

@@ -67,10 +67,10 @@ def test_throwaway_groups_displace_no_service_and_all_are_forgotten_after_a_week
     story.leave()
     story.run(MINUTE)
     for number in range(EMPTY_GROUPS_MAX + 50):
-        story.watch.add(f"throwaway-{number}")
+        story.watch.watch_group(f"throwaway-{number}")
     story.run(MINUTE)
     assert len(story.watch.groups) == EMPTY_GROUPS_MAX and "g" in story.watch.groups
-    assert story.watch.count_active(story.now) == 0
+    assert story.watch.count_active_groups_and_partitions(story.now) == 0
     story.now += int(EMPTY_S)
     story.run(MINUTE)
     assert not story.watch.groups
@@ -80,7 +80,7 @@ def test_a_group_that_was_not_watched_reports_its_loss_when_it_returns():
     story = Story()
     story.watch.groups.clear()
     story.start, story.ends = 40, [50, 50]
-    story.watch.add("g", story.positions())
+    story.watch.watch_group("g", story.positions())
     story.serve(MINUTE)
     assert story.missed == [80]
 

@@ -53,7 +53,9 @@ def write_mirrors(source: Nodes, nodes: Nodes) -> None:
 def write_tiered_topic(nodes: Nodes) -> None:
     def is_uploaded() -> bool:
         files = nodes.folder.glob(f"store/**/{names.MANIFEST}")
-        return any(objects.decode(file.read_bytes(), Manifest, file.name).remote_end == RECORDS for file in files)
+        return any(
+            objects.decode_object(file.read_bytes(), Manifest, file.name).remote_end_offset == RECORDS for file in files
+        )
 
     topics.create_topic(nodes, "history", *TIERED)
     producer = Producer(nodes.confluent | {"enable.idempotence": True, "batch.num.messages": 20})

@@ -50,8 +50,8 @@ def tell(host: Host, number: int, pid: int, **figures: float) -> None:
 
 
 def shown(host: Host) -> Figures | None:
-    status = host.machine.status()
-    return jobs.job_from_reports("pay", [(0, status.key, msgspec.json.encode(status).decode())], 0).figures
+    status = host.machine.build_status()
+    return jobs.job_from_reports("pay", [(0, status.record_key, msgspec.json.encode(status).decode())], 0).figures
 
 
 def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatch):
@@ -103,7 +103,7 @@ def test_only_the_counts_outlive_an_instance_and_an_agent():
     host = running()
     tell(host, 0, 7, in_per_s=30, lag=5, failed=1, late=2)
     host.step(SAMPLE_S)
-    successor = Host(Limits(instances=2), host.machine.status(), {0: 101, 1: 102})
+    successor = Host(Limits(instances=2), host.machine.build_status(), {0: 101, 1: 102})
     host.end(0, 1)
     assert shown(host) == shown(successor) == Figures(failed=1, late=2)
 

@@ -39,11 +39,11 @@ class Host:
         return self.step()
 
     def order(self, *orders: jobs.Order) -> list[Effect]:
-        self.machine.on_orders(orders)
+        self.machine.on_operator_commands(orders)
         return self.step()
 
     def states(self) -> list[str]:
-        return [instance.state for instance in self.machine.status().instances]
+        return [instance.state for instance in self.machine.build_status().instances]
 
 
 def running(**limits: object) -> Host:
@@ -63,10 +63,10 @@ def test_nothing_starts_before_the_orders_are_known_or_while_the_job_is_paused()
 
 def test_a_runner_that_may_not_read_orders_starts_and_one_that_loses_the_right_stays_as_it_is() -> None:
     host = Host(Limits())
-    host.machine.on_orders(None)
+    host.machine.on_operator_commands(None)
     assert host.step() == [Clear(0, True), Start(0, 101)]
     host.order(Pause(True))
-    host.machine.on_orders(None)
+    host.machine.on_operator_commands(None)
     assert host.end(0, 0) == [Clear(0, False)]
 
 
@@ -79,7 +79,7 @@ def test_a_crash_loop_backs_off_lets_the_group_go_on_and_fails_alone() -> None:
     assert pauses == [0, 0, 0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5, 0]
     assert returns == 7 * [True] + 4 * [False]
     assert host.step(1000) == [] and host.states() == ["failed", "running"] and not host.machine.is_finished
-    error = host.machine.status().instances[0].last_error
+    error = host.machine.build_status().instances[0].last_error
     assert error == "the process was killed by SIGSEGV, and is given up: it ended 11 times within 60 s"
 
 
@@ -87,7 +87,7 @@ def test_the_exit_codes_0_and_78_are_final_and_end_the_runner_with_the_last_inst
     host = running()
     assert host.end(0, 0) == [Clear(0, False)] and not host.machine.is_finished
     assert host.end(1, 78) == [Clear(1, False)] and host.machine.is_finished
-    assert (host.machine.status().state, host.states()) == ("stopped", ["finished", "failed"])
+    assert (host.machine.build_status().state, host.states()) == ("stopped", ["finished", "failed"])
 
 
 def test_no_instance_starts_while_the_cluster_cannot_be_reached() -> None:
@@ -122,9 +122,9 @@ def test_a_restart_goes_one_at_a_time_and_waits_for_progress_from_an_instance_th
     host.machine.on_progress_data(0, b"alive\n", host.now)
     assert host.step() == [Stop(1, 102)]
     host.end(1, 0)
-    assert host.machine.status().restarting
+    assert host.machine.build_status().restarting
     host.step(SETTLE_S)
-    assert not host.machine.status().restarting and host.states() == ["running", "running"]
+    assert not host.machine.build_status().restarting and host.states() == ["running", "running"]
 
 
 def test_a_restart_waits_for_a_program_that_starts_late() -> None:
@@ -152,7 +152,7 @@ def test_a_restart_begins_with_a_failed_instance_and_stops_at_a_crash() -> None:
     assert host.order(Restart("a", "one", 1)) == [Start(1, 103)]
     host.end(1, 2)
     assert host.step(100) == []
-    assert host.machine.status().restart_error == "the restart was given up: instance 1 exited with 2"
+    assert host.machine.build_status().restart_error == "the restart was given up: instance 1 exited with 2"
 
 
 def test_a_restart_is_obeyed_once_and_only_by_its_run_also_after_the_agents_end() -> None:
@@ -162,7 +162,7 @@ def test_a_restart_is_obeyed_once_and_only_by_its_run_also_after_the_agents_end(
     host.end(0, 0)
     host.step(SETTLE_S)
     assert host.order(Restart("a", "one", 1)) == []
-    successor = Host(Limits(), host.machine.status(), {0: 102})
+    successor = Host(Limits(), host.machine.build_status(), {0: 102})
     assert successor.order(Restart("a", "one", 1)) == []
     assert successor.order(Restart("a", "one", 2)) == [Stop(0, 102)]
 
@@ -182,7 +182,7 @@ def test_an_instance_that_hangs_or_takes_too_much_is_killed_and_the_cause_is_kep
     host.machine.on_memory_measured(1, 2 * 10**6)
     assert set(host.step(0.1)) == {Stop(0, 101, force=True), Stop(1, 102, force=True)}
     host.end(0, None), host.end(1, None)
-    assert [instance.last_error for instance in host.machine.status().instances] == [
+    assert [instance.last_error for instance in host.machine.build_status().instances] == [
         "the process has made no progress for 5 s (the loop)",
         "the process took 2 MB, more than --max-memory",
     ]
@@ -223,7 +223,7 @@ def test_the_loops_of_a_pipe_have_a_limit() -> None:
 
 def report(seconds_ago: int, host: str, run: str = "one") -> tuple[int, str, str]:
     status = RunnerStatus(host=host, run=run, instances=[InstanceStatus(number=0, state="running")])
-    return -1000 * seconds_ago, status.key, msgspec.json.encode(status).decode()
+    return -1000 * seconds_ago, status.record_key, msgspec.json.encode(status).decode()
 
 
 def test_a_silent_runner_is_lost_and_later_forgotten() -> None:
@@ -243,4 +243,4 @@ def test_two_runners_with_one_name_are_told_from_a_runner_that_was_started_again
 @pytest.mark.parametrize("value", ["", "[" * 100_000, "{}", '{"host":"a","run":"one","problem":"\\u001b[2J"}'], ids=len)
 def test_a_record_that_is_no_report_and_no_order_is_skipped(value: str) -> None:
     assert jobs.job_from_reports("pay", [(0, "a/one", value), report(1, "a")], 0).running == 1
-    assert jobs.decode_order(value.encode()) is None
+    assert jobs.decode_runner_command(value.encode()) is None

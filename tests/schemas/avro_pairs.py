@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any
 
-from logeion.schemas import InvalidSchemaError, parse
+from logeion.schemas import InvalidSchemaError, parse_schema
 from logeion.schemas.avro.types import PRIMITIVES, Type
 
 LOGICAL = (
@@ -134,7 +134,7 @@ def pair(seed: int) -> tuple[str, str]:
             maker.change(new)
         first, second = [json.dumps(new[0]), json.dumps(old[0])][:: chance.choice([1, 1, 1, -1])]
         try:
-            if parse("AVRO", first).text != parse("AVRO", second).text:
+            if parse_schema("AVRO", first).text != parse_schema("AVRO", second).text:
                 return first, second
         except InvalidSchemaError:
             continue

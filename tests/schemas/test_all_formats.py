@@ -21,7 +21,7 @@ from logeion.schemas import (
     Schema,
     SchemaLimitError,
     find_incompatibilities,
-    parse,
+    parse_schema,
 )
 from logeion.schemas.framing import encode_schema_prefix, parse_wire_format
 
@@ -29,11 +29,13 @@ from logeion.schemas.framing import encode_schema_prefix, parse_wire_format
 @cache
 def nested() -> Schema:
     first = "message First { int32 count = 1; string item = 2; int32 far = 16; }"
-    return parse("PROTOBUF", f'syntax = "proto3"; {first}' + " message A { message B { message C { message D {} } } }")
+    return parse_schema(
+        "PROTOBUF", f'syntax = "proto3"; {first}' + " message A { message B { message C { message D {} } } }"
+    )
 
 
 def union(*branches: str) -> Schema:
-    return parse("AVRO", json.dumps(branches))
+    return parse_schema("AVRO", json.dumps(branches))
 
 
 @pytest.mark.parametrize(
@@ -52,16 +54,16 @@ def test_each_level_looks_in_its_direction_and_at_its_versions(new: tuple[str, .
 
 
 def test_formats_do_not_mix() -> None:
-    (reason,) = find_incompatibilities("BACKWARD", parse("JSON", "{}"), [(1, union("null"))])
+    (reason,) = find_incompatibilities("BACKWARD", parse_schema("JSON", "{}"), [(1, union("null"))])
     assert reason.rule == "SCHEMA_TYPE_CHANGED"
     with pytest.raises(InvalidSchemaError, match="of type AVRO, not JSON"):
-        parse("JSON", "{}", {"other": union("null")})
+        parse_schema("JSON", "{}", {"other": union("null")})
 
 
 @pytest.mark.parametrize("format", ["AVRO", "JSON", "PROTOBUF"])
 def test_a_schema_of_more_than_a_mebibyte_is_refused(format: str) -> None:
     with pytest.raises(SchemaLimitError, match="1,048,576 bytes"):
-        parse(format, "ä" * 600_000)
+        parse_schema(format, "ä" * 600_000)
 
 
 @pytest.mark.parametrize("format", ["AVRO", "JSON"])
@@ -69,25 +71,25 @@ def test_a_schema_may_be_a_hundred_levels_deep(format: str) -> None:
     def deep(levels: int) -> str:
         return '{"type":"array","items":' * (levels - 1) + '{"type":"string"}' + "}" * (levels - 1)
 
-    assert find_incompatibilities("FULL", parse(format, deep(100)), [(1, parse(format, deep(100)))]) == []
+    assert find_incompatibilities("FULL", parse_schema(format, deep(100)), [(1, parse_schema(format, deep(100)))]) == []
     for levels in (101, 30_000):
         with pytest.raises(SchemaLimitError, match="100 levels"):
-            parse(format, deep(levels))
+            parse_schema(format, deep(levels))
 
 
 @pytest.mark.parametrize("text", ['{"a": NaN}', '{"a": 1e999}', '"\\ud800"', '"\ud800"', "{", "1" * 5000], ids=range(6))
 def test_what_json_cannot_hold_is_no_schema(text: str) -> None:
     with pytest.raises(InvalidSchemaError):
-        parse("JSON", text)
+        parse_schema("JSON", text)
 
 
 def test_too_many_references_and_too_long_a_chain_of_types_are_refused() -> None:
     with pytest.raises(SchemaLimitError, match="more than 100 other schemas"):
-        parse("AVRO", '"int"', dict.fromkeys(map(str, range(101)), union("null")))
+        parse_schema("AVRO", '"int"', dict.fromkeys(map(str, range(101)), union("null")))
     links = {str(at): {"anyOf": [{"$ref": f"#/definitions/{at + 1}"}]} for at in range(1000)} | {"1000": {}}
     text = json.dumps({"definitions": links, "$ref": "#/definitions/0"})
     with pytest.raises(SchemaLimitError, match="too long a chain"):
-        find_incompatibilities("BACKWARD", parse("JSON", text), [(1, parse("JSON", "{}"))])
+        find_incompatibilities("BACKWARD", parse_schema("JSON", text), [(1, parse_schema("JSON", "{}"))])
 
 
 WITHOUT_EXTRAS = """
@@ -143,16 +145,16 @@ def test_a_reader_takes_protobuf_without_a_path_for_the_first_message(item: str,
     value = {"count": count, "item": item, "far": far}
     payload = nested().encode(value)
     assert parse_wire_format(encode_schema_prefix(1) + payload).payload_and_indexes(
-        "PROTOBUF", nested().index_paths
+        "PROTOBUF", nested().message_index_paths
     ) == (payload, (0,))
     for path in ((0,), (1,), (1, 0, 0, 0), (7,), (1, 0, 7)):  # the last two lead to no message
         assert parse_wire_format(encode_schema_prefix(1, path) + payload).payload_and_indexes(
-            "PROTOBUF", nested().index_paths
+            "PROTOBUF", nested().message_index_paths
         ) == (payload, path)
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x08\2", b"\x08\2\x12\4\0\0\0\0"], ids=["empty", "no path", "no such path"])
 def test_a_payload_may_look_like_a_protobuf_path(payload: bytes) -> None:
     assert parse_wire_format(encode_schema_prefix(1) + payload).payload_and_indexes(
-        "PROTOBUF", nested().index_paths
+        "PROTOBUF", nested().message_index_paths
     ) == (payload, (0,))

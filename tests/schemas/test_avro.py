@@ -11,13 +11,20 @@ from typing import Any
 import fastavro
 import pytest
 
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, find_incompatibilities, parse
+from logeion.schemas import (
+    InvalidSchemaError,
+    PayloadError,
+    Schema,
+    SchemaLimitError,
+    find_incompatibilities,
+    parse_schema,
+)
 from logeion.wire.varints import encode_uvarint
 from tests.schemas.avro_pairs import pair, places, value_of
 
 
 def avro(document: Any, **references: Schema) -> Schema:
-    return parse("AVRO", json.dumps(document), references)
+    return parse_schema("AVRO", json.dumps(document), references)
 
 
 def record(name: str = "Order", /, **fields: Any) -> dict[str, Any]:
@@ -84,11 +91,11 @@ def test_a_wrong_schema_is_refused_with_its_place(document: Any, words: str) -> 
 
 
 def test_a_stored_schema_may_have_a_wrong_default() -> None:
-    assert parse("AVRO", json.dumps(with_default("string", None)), stored=True).decode(b"\2a") == {"n": "a"}
+    assert parse_schema("AVRO", json.dumps(with_default("string", None)), stored=True).decode(b"\2a") == {"n": "a"}
 
 
 def test_a_stored_schema_may_have_a_hyphen_and_an_invalid_logical_type_is_ignored() -> None:
-    assert parse("AVRO", json.dumps(record("my-db.Row")), stored=True).record_name() == "my-db.Row"
+    assert parse_schema("AVRO", json.dumps(record("my-db.Row")), stored=True).record_name() == "my-db.Row"
     wrong = record(a={"type": "bytes", "logicalType": "decimal", "precision": 1, "scale": 2})
     assert json.loads(avro(wrong).text) == wrong
     assert avro(wrong).decode(b"\2x") == {"a": "x"}
@@ -126,7 +133,7 @@ def test_a_damaged_schema_is_parsed_or_refused_and_nothing_else() -> None:
         target[chance.choice(keys) if isinstance(target, dict) else key] = chance.choice(junk)
         with contextlib.suppress(InvalidSchemaError):
             schema = avro(document[0])
-            assert parse("AVRO", schema.text).text == schema.text
+            assert parse_schema("AVRO", schema.text).text == schema.text
 
 
 def test_a_refusal_names_the_field_the_rule_and_the_remedy_for_each_direction() -> None:
@@ -146,7 +153,7 @@ def test_a_refusal_names_the_field_the_rule_and_the_remedy_for_each_direction() 
 def test_values_come_back_and_fastavro_agrees_on_the_bytes() -> None:
     tried = 0
     for seed in range(150):
-        chance, schema = Random(seed), parse("AVRO", pair(seed)[0])
+        chance, schema = Random(seed), parse_schema("AVRO", pair(seed)[0])
         try:
             value = value_of(schema.root, chance)
         except LookupError:
@@ -161,7 +168,7 @@ def test_values_come_back_and_fastavro_agrees_on_the_bytes() -> None:
             at = chance.randint(0, len(payload))
             damaged = payload[:at] + chance.randbytes(chance.randrange(3)) + payload[at + chance.randrange(3) :]
             with contextlib.suppress(PayloadError):
-                schema.check(damaged)
+                schema.validate_payload(damaged)
                 json.dumps(schema.decode(damaged), allow_nan=False)
     assert tried > 100
 
@@ -189,7 +196,7 @@ def test_values_come_back_and_fastavro_agrees_on_the_bytes() -> None:
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_a_wrong_payload_is_refused_with_its_field(document: Any, payload: bytes, words: str) -> None:
-    for read in (avro(document).check, avro(document).decode):
+    for read in (avro(document).validate_payload, avro(document).decode):
         with pytest.raises(PayloadError, match=words):
             read(payload)
 

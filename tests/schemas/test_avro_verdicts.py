@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from logeion.schemas import find_incompatibilities, parse
+from logeion.schemas import find_incompatibilities, parse_schema
 from tests.harness.peers import AVRO_LIBS, KAFKA_LIBS, QUICK_JVM, java_program
 from tests.harness.tools import require_file, require_tool
 from tests.schemas.avro_pairs import pair
@@ -54,7 +54,9 @@ FIELDS = [
 def test_a_file_is_found_by_what_java_prints_for_it() -> None:
     files = ['{"type": "record", "name": "a.R", "fields": [{"name": "a", ' + field + "}]}" for field in FIELDS]
     for file, line in zip(files, javas_lines([(file, file) for file in files]), strict=True):
-        assert parse("AVRO", line.split("\t")[1]).text in parse("AVRO", file).equivalent_texts(False).offers
+        assert (
+            parse_schema("AVRO", line.split("\t")[1]).text in parse_schema("AVRO", file).equivalent_texts(False).offers
+        )
 
 
 @pytest.mark.oracle
@@ -63,7 +65,7 @@ def test_the_verdicts_and_the_printed_schemas_equal_those_of_java() -> None:
     seen: Counter[str] = Counter()
     for texts, line in zip(pairs, javas_lines(pairs), strict=True):
         javas, printed = line.split("\t")
-        reader, writer = (parse("AVRO", text) for text in texts)
+        reader, writer = (parse_schema("AVRO", text) for text in texts)
         ours = {reason.rule for reason in find_incompatibilities("BACKWARD", reader, [(1, writer)])}
         assert bool(ours) == bool(javas), texts
         # Java blames the union where we name the field within its branch, and looks into a type of the wrong name.

@@ -13,7 +13,14 @@ from typing import Any
 import jsonschema
 import pytest
 
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, find_incompatibilities, parse
+from logeion.schemas import (
+    InvalidSchemaError,
+    PayloadError,
+    Schema,
+    SchemaLimitError,
+    find_incompatibilities,
+    parse_schema,
+)
 
 INTEGER, STRING, NUMBER = {"type": "integer"}, {"type": "string"}, {"type": "number"}
 DRAFT_4 = {"$schema": "http://json-schema.org/draft-04/schema#"}
@@ -21,7 +28,7 @@ DRAFT_2020 = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
 
 
 def schema(document: Any, references: dict[str, Schema] | None = None) -> Schema:
-    return parse("JSON", json.dumps(document), references)
+    return parse_schema("JSON", json.dumps(document), references)
 
 
 def rules(old: Any, new: Any, lenient: bool = False) -> set[str]:
@@ -220,7 +227,7 @@ def test_references_are_found_by_name_by_id_and_by_anchor() -> None:
         return schema(document, {"parts/line.json": line})
 
     with pytest.raises(PayloadError, match=r'field line\.price: 0\.5 is not of type "integer"'):
-        order(INTEGER).check(b'{"line": {"price": 0.5}}')
+        order(INTEGER).validate_payload(b'{"line": {"price": 0.5}}')
     assert [reason.field for reason in find_incompatibilities("BACKWARD", order(INTEGER), [(1, order(NUMBER))])] == [
         "line.price"
     ]
@@ -258,14 +265,16 @@ def test_a_wrong_schema_is_refused_with_its_place(document: Any, words: str) -> 
 def test_a_schema_without_a_known_draft_is_of_draft_7() -> None:
     for address, stored in (("http://json-schema.org/schema#", False), ("urn:our:own", True)):
         with pytest.raises(PayloadError, match=r"field \[0\]"):
-            parse("JSON", json.dumps({"$schema": address, "items": [STRING]}), stored=stored).check(b"[1]")
+            parse_schema("JSON", json.dumps({"$schema": address, "items": [STRING]}), stored=stored).validate_payload(
+                b"[1]"
+            )
 
 
 def test_what_other_validators_take_in_patterns_and_references_works() -> None:
     boxed = schema({"$ref": "#/definitions/Box<String>", "definitions": {"Box<String>": {"pattern": r"^[\w-.]+$"}}})
-    boxed.check(b'"a-b.c"')
+    boxed.validate_payload(b'"a-b.c"')
     with pytest.raises(PayloadError, match="does not match"):
-        boxed.check(b'"a,b"')
+        boxed.validate_payload(b'"a,b"')
 
 
 @pytest.mark.parametrize("name", ["default", "enum", "const", "examples", "properties"])
@@ -275,10 +284,10 @@ def test_a_keyword_as_a_name_hides_no_pattern_and_data_stays_as_it_is(name: str)
         opened(**{name: {"$ref": f"#/{key}/{name}"}}) | {key: {name: word}} for key in ("definitions", "$defs")
     ]
     for named in map(schema, (opened(**{name: word}), *referring)):
-        named.check(json.dumps({name: "a-b.c"}).encode())
+        named.validate_payload(json.dumps({name: "a-b.c"}).encode())
         with pytest.raises(PayloadError, match="does not match"):
-            named.check(json.dumps({name: "a,b"}).encode())
-    schema(opened(**{name: {"const": word}})).check(json.dumps({name: word}).encode())
+            named.validate_payload(json.dumps({name: "a,b"}).encode())
+    schema(opened(**{name: {"const": word}})).validate_payload(json.dumps({name: word}).encode())
 
 
 def test_a_damaged_schema_is_refused_or_can_be_compared() -> None:
@@ -318,16 +327,16 @@ def test_alternatives_that_multiply_are_refused_by_the_limit_of_steps() -> None:
 def test_a_wrong_payload_is_refused_with_its_field(payload: bytes, words: str) -> None:
     line = opened(sku=STRING | {"pattern": r"^(a+)+\1?$"}) | {"required": ["sku"]}
     with pytest.raises(PayloadError, match=words):
-        schema(opened(lines={"items": {"anyOf": [{"type": "null"}, line]}})).check(payload)
+        schema(opened(lines={"items": {"anyOf": [{"type": "null"}, line]}})).validate_payload(payload)
 
 
 def test_a_value_for_which_a_pattern_backtracks_too_much_is_refused() -> None:
     line, payload = opened(sku=STRING | {"pattern": r"^(a+)+\1?$"}), b'{"line": {"sku": "' + b"a" * 40 + b'!"}}'
     with pytest.raises(PayloadError, match=r"field line\.sku: .*backtracking"):
-        schema(opened(line=line)).check(payload)
+        schema(opened(line=line)).validate_payload(payload)
     # From 0.68 on, jsonschema-rs names only the field that has the alternatives.
     with pytest.raises(PayloadError, match=r"field line(\.sku)?: .*backtracking"):
-        schema(opened(line={"anyOf": [{"type": "null"}, line]})).check(payload)
+        schema(opened(line={"anyOf": [{"type": "null"}, line]})).validate_payload(payload)
 
 
 def test_a_value_is_checked_when_it_is_written_and_shown_even_if_it_does_not_fit() -> None:
@@ -338,6 +347,9 @@ def test_a_value_is_checked_when_it_is_written_and_shown_even_if_it_does_not_fit
 
 
 def test_only_the_normalized_text_ignores_the_order_of_keys() -> None:
-    first, second = parse("JSON", '{ "title": "A", "type": "object" }'), parse("JSON", '{"type":"object","title":"A"}')
+    first, second = (
+        parse_schema("JSON", '{ "title": "A", "type": "object" }'),
+        parse_schema("JSON", '{"type":"object","title":"A"}'),
+    )
     assert first.text == first.normalized_text() == second.normalized_text() != second.text
     assert first.record_name() == "A"

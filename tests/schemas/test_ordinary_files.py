@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from logeion.schemas import InvalidSchemaError, PayloadError, SchemaLimitError, parse
+from logeion.schemas import InvalidSchemaError, PayloadError, SchemaLimitError, parse_schema
 from logeion.schemas.json_schema import inclusion
 from logeion.schemas.protobuf.options import rewrite_options_for_protoc
 from tests.schemas.avro_pairs import pair
@@ -26,28 +26,31 @@ def test_comments_change_nothing_in_an_avro_schema() -> None:
         chance, text = Random(seed), pair(seed)[0]
         lines = json.dumps(json.loads(text), indent=1).split("\n")
         noted = "\n".join(line + chance.choice(["", '// a " /*', '/* "\n// **/']) for line in lines)
-        assert parse("AVRO", noted).text == parse("AVRO", text).text
+        assert parse_schema("AVRO", noted).text == parse_schema("AVRO", text).text
     kept = r'{"type":"int","see":"\"// a /* b */"}'
-    assert parse("AVRO", kept).text == kept
+    assert parse_schema("AVRO", kept).text == kept
     with pytest.raises(InvalidSchemaError, match="line 2 column 10"):
-        parse("AVRO", '/*\n*/ "int" /* open')
+        parse_schema("AVRO", '/*\n*/ "int" /* open')
 
 
 def test_an_avro_type_may_be_used_before_its_definition() -> None:
     unit = {"type": "enum", "name": "Unit", "symbols": ["G"]}
     late = record("a.Box", first=["null", "b.Unit"], second=record("b.Weight", unit=unit))
     early = record("a.Box", first=["null", unit | {"namespace": "b"}], second=record("b.Weight", unit="Unit"))
-    assert parse("AVRO", json.dumps(late)).text == parse("AVRO", json.dumps(early)).text
+    assert parse_schema("AVRO", json.dumps(late)).text == parse_schema("AVRO", json.dumps(early)).text
     with pytest.raises(InvalidSchemaError, match="is taken"):
-        parse("AVRO", json.dumps(record("Box", a="Unit", b=unit, c=unit)))
+        parse_schema("AVRO", json.dumps(record("Box", a="Unit", b=unit, c=unit)))
     for length in (50, 2_000):
         with pytest.raises(SchemaLimitError, match="nested"):
-            parse("AVRO", json.dumps([record(f"R{at}", a=f"R{(at + 1) % length}") for at in range(length)]))
+            parse_schema("AVRO", json.dumps([record(f"R{at}", a=f"R{(at + 1) % length}") for at in range(length)]))
 
 
 def test_normalizing_sorts_the_keys_within_an_avro_property() -> None:
     text = '{"type":"int","connect.parameters":{"b":[{"y":1,"x":2},0],"a":1}}'
-    assert parse("AVRO", text).normalized_text() == '{"type":"int","connect.parameters":{"a":1,"b":[{"x":2,"y":1},0]}}'
+    assert (
+        parse_schema("AVRO", text).normalized_text()
+        == '{"type":"int","connect.parameters":{"a":1,"b":[{"x":2,"y":1},0]}}'
+    )
 
 
 @pytest.mark.parametrize(
@@ -129,7 +132,7 @@ def test_an_option_without_its_import_is_kept() -> None:
     parsed = proto(OPTIONS, syntax="proto2")
     assert parsed.text.count("(a.") == OPTIONS.count("(a.") and "import" not in parsed.text
     assert "[deprecated = true, (a.field).int32.gt = -1, (a.field).(b.c) = YES]" in parsed.text
-    assert parse("PROTOBUF", parsed.serialized_text()).text == parsed.text
+    assert parse_schema("PROTOBUF", parsed.serialized_text()).text == parsed.text
     with pytest.raises(InvalidSchemaError, match="line 2"):
         proto("option (a) = 1\nmessage M {}")
 
@@ -145,7 +148,7 @@ def test_a_damaged_option_keeps_the_lines_of_its_text() -> None:
 def test_confluents_option_needs_no_import_in_any_package() -> None:
     body = 'message M { int32 a = 1 [(confluent.field_meta) = { params: [{ key: "connect.type", value: "int8" }] }]; }'
     bare, whole = (proto(f"package io.confluent.a; {head} {body}") for head in ("", 'import "confluent/meta.proto";'))
-    assert bare.file == whole.file == parse("PROTOBUF", bare.text, stored=True).file
+    assert bare.file == whole.file == parse_schema("PROTOBUF", bare.text, stored=True).file
     assert "[(confluent.field_meta) = " in bare.text and "int8" in bare.text
 
 

@@ -12,14 +12,21 @@ from random import Random
 import pytest
 from google.protobuf import descriptor_pb2, struct_pb2, type_pb2
 
-from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaLimitError, find_incompatibilities, parse
+from logeion.schemas import (
+    InvalidSchemaError,
+    PayloadError,
+    Schema,
+    SchemaLimitError,
+    find_incompatibilities,
+    parse_schema,
+)
 from logeion.schemas.protobuf import compiler
 from logeion.wire.varints import encode_uvarint
 from tests.schemas.proto_texts import Maker
 
 
 def proto(text: str, references: dict[str, Schema] | None = None, syntax: str = "proto3") -> Schema:
-    return parse("PROTOBUF", f'syntax = "{syntax}"; {text}', references)
+    return parse_schema("PROTOBUF", f'syntax = "{syntax}"; {text}', references)
 
 
 def reasons(old: Schema, new: Schema) -> list[tuple[str, str]]:
@@ -103,11 +110,11 @@ def test_the_package_must_stay_and_imported_messages_are_compared_too() -> None:
 )
 def test_the_printed_text_compiles_to_the_same_descriptor(seeds: range) -> None:
     for seed in seeds:
-        schema = parse("PROTOBUF", Maker(seed).file())
-        again = parse("PROTOBUF", schema.text)
-        assert again.text == schema.text == parse("PROTOBUF", schema.serialized_text(), stored=True).text
+        schema = parse_schema("PROTOBUF", Maker(seed).file())
+        again = parse_schema("PROTOBUF", schema.text)
+        assert again.text == schema.text == parse_schema("PROTOBUF", schema.serialized_text(), stored=True).text
         assert again.file == schema.file, seed
-        normalized = parse("PROTOBUF", schema.normalized_text())
+        normalized = parse_schema("PROTOBUF", schema.normalized_text())
         assert normalized.normalized_text() == schema.normalized_text()
         assert reasons(schema, normalized) == reasons(normalized, schema) == []
 
@@ -116,7 +123,7 @@ def test_the_printed_text_compiles_to_the_same_descriptor(seeds: range) -> None:
 @pytest.mark.parametrize("module", [descriptor_pb2, struct_pb2, type_pb2], ids=lambda module: module.__name__)
 def test_the_descriptor_of_a_generated_class_survives_printing_and_compiling(module: object) -> None:
     text = base64.b64encode(module.DESCRIPTOR.serialized_pb).decode()
-    assert parse("PROTOBUF", text).file == parse("PROTOBUF", text, stored=True).file
+    assert parse_schema("PROTOBUF", text).file == parse_schema("PROTOBUF", text, stored=True).file
 
 
 def test_the_normalized_text_sorts_fields_and_keeps_the_order_of_messages() -> None:
@@ -136,7 +143,7 @@ def test_a_wrong_schema_is_refused_with_its_line() -> None:
     with pytest.raises(InvalidSchemaError, match=r'line 2, column \d+: "Missing" is not defined'):
         proto("\nmessage M { Missing a = 1; }")
     with pytest.raises(InvalidSchemaError, match="neither"):
-        parse("PROTOBUF", "abcd")
+        parse_schema("PROTOBUF", "abcd")
     with pytest.raises(SchemaLimitError, match="nested more than 100"):
         proto("message M {" * 101 + "}" * 101)
 
@@ -151,7 +158,7 @@ def test_an_import_opens_no_file_and_a_reference_writes_none(tmp_path: Path, mon
             proto(f'import "{name}";')
     with pytest.raises(InvalidSchemaError, match="No file is ever opened"):
         file = descriptor_pb2.FileDescriptorProto(name="x", dependency=[str(other)])
-        parse("PROTOBUF", base64.b64encode(file.SerializeToString()).decode())
+        parse_schema("PROTOBUF", base64.b64encode(file.SerializeToString()).decode())
     proto("message M {}", {str(tmp_path / "written.proto"): order()})
     assert list(tmp_path.iterdir()) == [other]
 
@@ -168,7 +175,7 @@ def test_a_damaged_descriptor_is_parsed_or_refused_and_nothing_else() -> None:
         chance, damaged = Random(seed), bytearray(whole)
         damaged[chance.randrange(len(damaged))] = chance.choice([chance.randrange(20), chance.randrange(256)])
         with contextlib.suppress(InvalidSchemaError, PayloadError):
-            schema = parse("PROTOBUF", base64.b64encode(damaged).decode(), stored=True)
+            schema = parse_schema("PROTOBUF", base64.b64encode(damaged).decode(), stored=True)
             reasons(schema, order()), reasons(order(), schema), schema.decode(order().encode(VALUE))
 
 
@@ -197,7 +204,7 @@ def test_a_value_comes_back_and_a_path_leads_to_its_message() -> None:
     assert order().record_name((0, 1)) == order().record_name((0, 0)) == "shop.Order.Line"
     assert order().decode(b"\x0a\1x", (0, 1)) == {"sku_name": "x", "count": 0}
     with pytest.raises(PayloadError, match=r"no message at the path \[1\]"):
-        order().check(b"", (1,))
+        order().validate_payload(b"", (1,))
     with pytest.raises(PayloadError, match=r"lines.*count"):
         order().encode({"lines": [{"count": "many"}]})
 
@@ -224,16 +231,16 @@ def nested(depth: int) -> bytes:
     ids=range(8),
 )
 def test_a_wrong_payload_is_refused_with_its_field(payload: bytes, words: str) -> None:
-    for read in (order().check, order().decode):
+    for read in (order().validate_payload, order().decode):
         with pytest.raises(PayloadError, match=words):
             read(payload)
 
 
 def test_a_required_field_must_be_there_and_an_unknown_one_may() -> None:
     schema = proto("message M { optional group G = 1 { required bool b = 2; } }", syntax="proto2")
-    schema.check(b"\x0b\x10\1\x0c" + b"\x78\1")
+    schema.validate_payload(b"\x0b\x10\1\x0c" + b"\x78\1")
     with pytest.raises(PayloadError, match=r"field g\.b: the required field is missing"):
-        schema.check(b"\x0b\x0c")
+        schema.validate_payload(b"\x0b\x0c")
 
 
 def test_a_payload_that_passes_the_check_is_one_that_googles_library_reads() -> None:
@@ -242,7 +249,7 @@ def test_a_payload_that_passes_the_check_is_one_that_googles_library_reads() -> 
         chance, damaged = Random(seed), bytearray(whole)
         damaged[chance.randrange(len(damaged))] = chance.randrange(256)
         with contextlib.suppress(PayloadError):
-            order().check(bytes(damaged))
+            order().validate_payload(bytes(damaged))
             order()._new_message((0,)).ParseFromString(bytes(damaged))
             passed += 1
             json.dumps(order().decode(bytes(damaged)), allow_nan=False)

@@ -155,7 +155,7 @@ class Network(FakeCluster):
             case 11:
                 return await membership.join_group(NODE, groups, EXCHANGE, body)
             case 12:
-                return await membership.heartbeat(groups, EXCHANGE, body)
+                return await membership.handle_heartbeat(groups, EXCHANGE, body)
             case 13:
                 return await membership.leave_group(NODE, groups, EXCHANGE, body)
             case 14:
@@ -328,15 +328,15 @@ class Program:
         source, world = transaction_source_for(self.consumer), self.world
         await self.process()
         if not world.calm and self.random.random() < 0.2:
-            return await source.rewind()
+            return await source.rewind_to_committed()
         try:
             member, offsets = source.group_identity, source.collect_offsets_to_commit()
         except IllegalGenerationError:
-            return await source.rewind()
+            return await source.rewind_to_committed()
         await asyncio.sleep(self.random.uniform(0, world.latency_s))
         commit = m.CommitOffsets(group="g", generation=member.generation, member_id=member.member_id, offsets=[])
         if (await world.coordinator.call_coordinator("g", commit)).code:
-            return await source.rewind()
+            return await source.rewind_to_committed()
         world.worked.update(places)
         world.finished.update(places)
         world.log.committed.update({tp: at.offset for tp, at in offsets.items()})

@@ -132,7 +132,7 @@ class Application(Person):
     async def _ask(self, index: int, key: int, request: Any, pick: Any) -> Any:
         async def attempt() -> Any:
             await self.cluster.topic(TOPIC)
-            result = pick(await self.cluster.call(key, request, node=self.cluster.metadata.leader(TOPIC, index)))
+            result = pick(await self.cluster.call(key, request, node=self.cluster.metadata.leader_id(TOPIC, index)))
             if result.error_code:
                 raise errors.for_code(result.error_code)(f"partition {index}")
             return result

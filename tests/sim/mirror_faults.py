@@ -156,7 +156,7 @@ class MirrorFaults(StepFaults):
             operator.begin(operator.pause(self.chance.uniform(0.0, 0.3)))
 
     def write_early(self) -> None:
-        if SOURCE_ID in self.world.judge.image.configs_of("topic", TOPIC):
+        if SOURCE_ID in self.world.judge.image.config_overrides("topic", TOPIC):
             application = self.world.application
             application.begin(application.intrude(self.chance.randrange(len(self.world.partitions(TOPIC)))))
 

@@ -212,7 +212,7 @@ class QueueJudge:
         batch, record = self._records[job.truth.directory][job.offset]
         if record is None:
             return "marker"
-        if self.settings.read_committed and self.world.transactions.is_aborted(job.truth, batch):
+        if self.settings.is_read_committed and self.world.transactions.is_aborted(job.truth, batch):
             return "aborted"
         return "deleted" if job.offset < job.truth.trimmed else "compacted" if self._is_outdated(job) else ""
 
@@ -300,7 +300,7 @@ class QueueJudge:
         batch, true = self._records[job.truth.directory][job.offset]
         if record != true and (record is not None or not self._is_outdated(job)):
             raise Violated(f"Q6: {member} gets {record} for {job}, where {true} is committed")
-        if record is not None and self.settings.read_committed and batch.producer >= 0:
+        if record is not None and self.settings.is_read_committed and batch.producer >= 0:
             self.world.transactions.read(job.truth, batch, kept=True)
         until = hand_out.at + self.settings.lock_ms / 1000 - CLOCKS_S
         lock = Lock(job, member, count, connection, hand_out, self.engine.time, until)

@@ -206,7 +206,9 @@ class QueueWorld(TransactionWorld):
         for group in self.plan.groups:
             self.administer(m.AlterConfigs(resource="group", name=group, changes=changes))
         image = self.judge.image
-        self.run_until(lambda: all(image.configs_of("group", group) for group in self.plan.groups), 20.0, "no settings")
+        self.run_until(
+            lambda: all(image.config_overrides("group", group) for group in self.plan.groups), 20.0, "no settings"
+        )
         for topic in self._topics:
             self._create(topic, internal=topic.name.startswith("__"))
 

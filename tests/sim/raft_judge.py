@@ -58,8 +58,10 @@ class Judge:
             if not isinstance(answer, VoteAnswered) or not answer.granted:
                 continue
             log = host.raft.log
-            if (asked.last_term, asked.end) < (log.last_term, log.end):
-                raise Violated(f"{host.number} grants {asked} though its own log ends at {log.end} in {log.last_term}")
+            if (asked.last_term, asked.end) < (log.last_term, log.end_offset):
+                raise Violated(
+                    f"{host.number} grants {asked} though its own log ends at {log.end_offset} in {log.last_term}"
+                )
 
     def stepped(self, host: Host, out: Effects) -> None:
         """The step's writes are synced; nothing that depends on them has left."""
@@ -74,10 +76,10 @@ class Judge:
                 first = self.votes.setdefault((answer.asked, host.number), send.to)
                 if first != send.to:
                     raise Violated(f"{host.number} votes for {first} and {send.to} in term {answer.asked}")
-        if raft.committed < self.committed[host.number] or raft.log.end < raft.committed:
+        if raft.committed < self.committed[host.number] or raft.log.end_offset < raft.committed:
             raise Violated(
                 f"{host.number}: commit index from {self.committed[host.number]} to {raft.committed}, "
-                f"its log ends at {raft.log.end}"
+                f"its log ends at {raft.log.end_offset}"
             )
         self.committed[host.number] = raft.committed
         if isinstance(raft.role, Leader):
@@ -140,7 +142,7 @@ class Judge:
         """With log matching, the last committed entry proves all before it."""
         assert host.raft is not None
         log = host.raft.log
-        return log.start >= self.end or log.term_at(self.end) == self.last_term
+        return log.start_offset >= self.end or log.term_at(self.end) == self.last_term
 
     def _check_committed(self, host: Host, entry: Entry) -> None:
         if entry.offset != host.applied:

@@ -31,7 +31,7 @@ def cut_power(stage, nodes=(1, 2, 3)):
             if name.endswith(names.LOG):
                 file.sync()
         files = stage.down(node, power=True).disk.names["/data/t-0"]
-        for name in (names.STATE, names.SYNCED_END, *filter(names.parse_link, files)):
+        for name in (names.STATE, names.SYNCED_END, *filter(names.parse_journal_link_name, files)):
             files.pop(name, None)
 
 
@@ -89,7 +89,7 @@ def acknowledge(stage):
 def only_node_3_has_the_last_record():
     stage = Rotting(scrub_ms=0)
     # The crash of a busy log takes back the last steps of its high watermark.
-    stage.wait(lambda: not stage.follower(3).shell.serving.commits.busy)
+    stage.wait(lambda: not stage.follower(3).shell.serving.commits.is_deferring_writes)
     stage.down(3)
     stage.wait(lambda: stage.isr == [1, 2])
     cut_power(stage, (1, 2))
@@ -203,7 +203,7 @@ def roll_back_to_the_records_of_a_leader_in_between():
 
 def test_the_records_of_a_leader_in_between_do_not_win_by_their_newer_epoch(monkeypatch):
     roll_back_to_the_records_of_a_leader_in_between()
-    monkeypatch.setattr(FollowerTracker, "may_commit_inherited", lambda *arguments: True)
+    monkeypatch.setattr(FollowerTracker, "may_commit_earlier_epochs", lambda *arguments: True)
     with pytest.raises(Violated, match="I2"):
         roll_back_to_the_records_of_a_leader_in_between()
 
@@ -230,7 +230,7 @@ def test_an_operator_does_not_get_the_member_that_cannot_open_its_log():
 def test_a_loss_renews_the_slice_of_its_own_partition_only():
     stage, dirty = Stage(), Dirty()
     for subject in ("t-0", "node 2", "deleted-0"):
-        dirty.mark_affected(ConfigChanged(resource=LOSS, name="", key=subject, value="lost"))
+        dirty.mark_affected_slices(ConfigChanged(resource=LOSS, name="", key=subject, value="lost"))
     assert dirty.pop_dirty_keys([stage.key, ("other", 0)], stage.judge.image) == [stage.key]
 
 

@@ -66,7 +66,7 @@ def test_most_seeds_have_several_partitions_in_one_worker() -> None:
 def test_several_logs_often_share_a_write_of_the_journal() -> None:
     seeds = [seed for seed in range(1000) if drawn(seed).busy_workers]
     assert len(seeds) > 250
-    with mock.patch.object(Journal, "write", autospec=True, side_effect=Journal.write) as write:
+    with mock.patch.object(Journal, "append_entries", autospec=True, side_effect=Journal.append_entries) as write:
         for seed in seeds[:8]:
             run_seed(seed).close()
     shared = sum(len(call.args[1]) > 1 for call in write.call_args_list)

@@ -25,7 +25,7 @@ def test_a_partition_that_came_and_went_during_a_callback_reaches_its_next_owner
 
 @pytest.mark.parametrize("seed", [642, 794, 1006])
 def test_a_commit_after_close_has_left_the_group_is_refused_and_skips_no_record(seed, monkeypatch):
-    commit, refused = Member.commit, []
+    commit, refused = Member.commit_finished_records, []
 
     async def watched(member, *arguments, **options):
         try:
@@ -34,14 +34,14 @@ def test_a_commit_after_close_has_left_the_group_is_refused_and_skips_no_record(
             refused.append(member)
             raise
 
-    monkeypatch.setattr(Member, "commit", watched)
+    monkeypatch.setattr(Member, "commit_finished_records", watched)
     run_seed(seed)
     assert len(refused) == 1
 
 
 async def commit_only_if_stable(member):
-    if member._membership.stable:
-        await member.commit()
+    if member._membership.has_joined:
+        await member.commit_finished_records()
 
 
 def return_to_the_last_skip(progress):

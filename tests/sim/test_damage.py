@@ -129,7 +129,7 @@ def test_records_that_no_replica_has_are_given_up_only_by_an_operator() -> None:
     [last] = stage.isr
     disk = stage.hosts[last].disk
     stage.wait(lambda: f"{stage.path}/.lock" not in disk.locks)
-    [lost] = mending.accept_loss(Store(ProcessFiles(disk), stage.path), LogConfig())
+    [lost] = mending.remove_damaged_batches(Store(ProcessFiles(disk), stage.path), LogConfig())
     assert (lost.start, lost.end) == (0, 1)
     stage.sound = stage.sound[lost.stop :]
     stage.restored()
@@ -188,7 +188,7 @@ def test_a_follower_keeps_the_committed_records_that_an_operator_has_given_up() 
     stage.follower(away.number)
     stage.wait(lambda: stage.events(stage.first, "unrestored") and f"{stage.path}/.lock" not in disk.locks)
     assert stage.content(away.number) == stage.sound
-    mending.accept_loss(Store(ProcessFiles(disk), stage.path), LogConfig())
+    mending.remove_damaged_batches(Store(ProcessFiles(disk), stage.path), LogConfig())
     stage.wait(lambda: not stage.content(away.number))
     kept = away.disk.names[stage.path + ".cut"]
     assert b"".join(kept[name].data for name in sorted(kept) if name.endswith(".log")) == stage.sound

@@ -55,7 +55,7 @@ def test_an_operator_gives_up_only_the_damaged_batch_of_a_compacted_log() -> Non
     stage.wait(lambda: all(stage.events(node, "unrestored") for node in stage.nodes))
     disk = stage.hosts[stage.isr[0]].disk
     stage.wait(lambda: f"{stage.path}/{names.LOCK}" not in disk.locks)
-    [lost] = mending.accept_loss(Store(ProcessFiles(disk), stage.path), LogConfig())
+    [lost] = mending.remove_damaged_batches(Store(ProcessFiles(disk), stage.path), LogConfig())
     assert (lost.start, lost.end) == (3, 6)
     stage.sound = stage.sound[: lost.position] + stage.sound[lost.stop :]
     stage.restored()

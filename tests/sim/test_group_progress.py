@@ -44,7 +44,9 @@ def test_an_index_skips_its_samples_while_its_partition_is_silent() -> None:
 
 
 def test_a_lagging_group_is_still_working_after_its_coordinator_has_moved(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr("tests.sim.world.nodes._Node._on_lane")  # Nodes dial each other for logs, not for repairs
+    monkeypatch.delattr(
+        "tests.sim.world.nodes._Node._on_lane_opened"
+    )  # Nodes dial each other for logs, not for repairs
     scene = Scene()
     stage, first = scene.stage, wait_for_sample(scene)
     key = (scene.site.topic_id, 0)

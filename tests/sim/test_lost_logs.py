@@ -89,7 +89,7 @@ def test_a_partition_whose_directories_are_all_gone_waits_for_an_operator() -> N
     assert stage.leader_of(stage.truth) is None
     disk = stage.hosts[stage.isr[0]].disk
     stage.wait(lambda: f"{stage.path}/{names.LOCK}" not in disk.locks)
-    mending.accept_loss(Store(ProcessFiles(disk), stage.path), LogConfig())
+    mending.remove_damaged_batches(Store(ProcessFiles(disk), stage.path), LogConfig())
     stage.sound, stage.writer = b"", stage.producer()
     stage.restored()
 

@@ -47,7 +47,7 @@ def test_idle_replicas_say_nothing_set_no_timer_and_stay_at_rest(monkeypatch: py
 def test_a_record_wakes_all_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     stage, replicas = at_rest(monkeypatch, {})
     stage.send(stage.producer())
-    assert [(replica.alive, replica.log.synced_end) for replica in replicas] == [(True, 4)] * 3
+    assert [(replica.alive, replica.log.synced_end_offset) for replica in replicas] == [(True, 4)] * 3
     assert all(replica.shell.serving.upkeep._alarm._timer is not None for replica in replicas)
 
 

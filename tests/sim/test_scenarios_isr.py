@@ -93,7 +93,9 @@ def test_a_replica_with_an_empty_disk_is_not_taken_back_by_a_late_proposal() -> 
     stage.network.block([(leads, emptied), (emptied, leads)])
     host.start()
     stage.wait(
-        lambda: stage.judge.image.brokers[emptied].broker_epoch > before and stage.judge.image.is_eligible(emptied)
+        lambda: (
+            stage.judge.image.brokers[emptied].broker_epoch > before and stage.judge.image.is_eligible_for_isr(emptied)
+        )
     )
     assert emptied not in stage.isr and emptied in late.isr
     again = proposal(stage, late.isr, isr_epochs=late.isr_epochs)

@@ -129,13 +129,13 @@ def test_epochs_without_a_record_are_reconciled_too() -> None:
     stage.calm()
     leader = stage.leader()
     assert leader.log is not None
-    newest = leader.log.epochs.entries[-1]
+    newest = leader.log.leader_epoch_cache.entries[-1]
     for node in stage.followers():
         log = stage.follower(node).log
-        assert log is not None and log.epochs.entries[-1] == newest
-        for epoch, start in log.epochs.entries:
+        assert log is not None and log.leader_epoch_cache.entries[-1] == newest
+        for epoch, start in log.leader_epoch_cache.entries:
             if start < log.end_offset:
-                assert leader.log.epochs.epoch_at(start) == epoch
+                assert leader.log.leader_epoch_cache.epoch_at(start) == epoch
 
 
 def test_a_fetch_reply_of_a_leader_that_was_left_is_ignored() -> None:
@@ -296,7 +296,7 @@ def test_a_follower_that_begins_anew_far_ahead_can_lead_at_once() -> None:
     assert stage.said(f"{behind}:replica/t-0 begins anew at 45") == 1
     for node in [node for node in stage.hosts if node != behind]:
         stage.down(node)
-        if node in stage.isr and stage.judge.image.is_eligible(node):
+        if node in stage.isr and stage.judge.image.is_eligible_for_isr(node):
             stage.wait(lambda node=node: not stage.hosts[node].up)  # type: ignore[misc]
     for node in stage.voters:
         if node != behind and node != leader.host:
@@ -446,14 +446,14 @@ def test_producers_are_known_again_after_a_truncation() -> None:
     stage.isolate(old.host)
     stage.give(producer, 3)
     stage.wait(lambda: old.log.end_offset == 6)  # type: ignore[union-attr]
-    tail = [old.log.producers.get(producer.producer_id).batches[-1].last_sequence]  # type: ignore[union-attr]
+    tail = [old.log.producer_states.get(producer.producer_id).batches[-1].last_sequence]  # type: ignore[union-attr]
     stage.wait(lambda: not producer.waiting, limit=20.0)
     stage.network.heal()
     stage.wait(lambda: old.host in stage.isr, limit=20.0)
     cut = stage.follower(old.host)
     assert tail == [5] and stage.said(f"{old.host}:replica/t-0 truncates from 6 to 3") == 1
     stage.settle()
-    state = cut.log.producers.get(producer.producer_id)  # type: ignore[union-attr]
+    state = cut.log.producer_states.get(producer.producer_id)  # type: ignore[union-attr]
     assert state is not None
     assert [batch.first_offset for batch in state.batches][-3:] == [3, 4, 5]
     for node in [node for node in stage.hosts if node != old.host]:

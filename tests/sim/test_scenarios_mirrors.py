@@ -212,7 +212,7 @@ def test_a_node_that_was_cut_off_during_the_promotion_commits_no_older_offset_af
         stage.log.commit(10)
         stage.wait(lambda: ledger.position == 10)
         mirror = processes["mirror/1"].shell.mirrors.get_running_mirror(MIRROR)
-        mirror.target.deadline_s, commit = 15.0, mirror.sync._groups.commit
+        mirror.target.deadline_s, commit = 15.0, mirror.synchronizer._groups.commit
 
         async def cut_off(group: str, offsets: Any, metadata: Any) -> None:
             if offsets:
@@ -220,7 +220,7 @@ def test_a_node_that_was_cut_off_during_the_promotion_commits_no_older_offset_af
                 stage.cut(1, stage.operator.host)
             await commit(group, offsets, metadata)
 
-        mirror.sync._groups.commit = cut_off
+        mirror.synchronizer._groups.commit = cut_off
         stage.log.commit(11)
         stage.wait(lambda: 1 in stage.judge.image.fenced)
         stage.log.commit(12)

@@ -40,7 +40,7 @@ class QueueStage(TransactionStage, QueueWorld):
         self, jobs: int, nodes: int = 1, segment_bytes: int = 1 << 20, groups: tuple[str, ...] = ("a",), **changes: Any
     ) -> None:
         settings = replace(SETTINGS, **changes)
-        self.plan = Plan(settings, groups, transactions=settings.read_committed)
+        self.plan = Plan(settings, groups, transactions=settings.is_read_committed)
         super().__init__(
             partitions=1, nodes=nodes, replicas=nodes, min_isr=max(nodes - 1, 1), segment_bytes=segment_bytes
         )

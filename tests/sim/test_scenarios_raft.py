@@ -33,7 +33,7 @@ class RaftStage(World):
 
     def commit(self) -> None:
         """Propose something, and wait until all voters have applied it."""
-        end = self.leader.raft.log.end + 1
+        end = self.leader.raft.log.end_offset + 1
         self.leader.take(Propose([Proposal(1, b"x")]))
         self.wait(lambda: all(host.applied >= end for host in self.hosts.values()))
 
@@ -49,7 +49,9 @@ def test_a_voter_remembers_its_vote_after_a_crash() -> None:
     stage.cut = {(voter.number, number) for number in stage.voters}
     term = raft.term + 1
     for candidate in (stage.leader, other):
-        ask = AskVote(term=term, voter=candidate.number, transfer=True, end=raft.log.end, last_term=raft.log.last_term)
+        ask = AskVote(
+            term=term, voter=candidate.number, transfer=True, end=raft.log.end_offset, last_term=raft.log.last_term
+        )
         stage.tell(voter, ask)
         voter.crash()
         voter.start()
@@ -75,7 +77,7 @@ def test_a_late_copy_of_an_append_takes_nothing_back() -> None:
     appends = [sent for to, sent in stage.sent if to == follower.number and isinstance(sent, AppendEntries)]
     stage.commit()
     stage.tell(follower, [append for append in appends if append.entries][-1])
-    assert follower.raft.log.end == stage.judge.end
+    assert follower.raft.log.end_offset == stage.judge.end
 
 
 def test_a_snapshot_keeps_the_entries_behind_it() -> None:
@@ -84,7 +86,7 @@ def test_a_snapshot_keeps_the_entries_behind_it() -> None:
     compact = Compact(follower.applied, follower.digest.to_bytes(8, "big"), follower.applied)
     stage.commit()
     stage.tell(follower, compact)
-    assert (follower.raft.log.start, follower.raft.log.end) == (compact.end, stage.judge.end)
+    assert (follower.raft.log.start_offset, follower.raft.log.end_offset) == (compact.end, stage.judge.end)
 
 
 def test_a_voter_that_lacks_a_committed_entry_is_not_elected_even_by_one_that_has_lost_its_disk() -> None:

@@ -173,7 +173,7 @@ def test_a_stalled_transaction_coordinator_reads_a_commit_before_it_aborts(commi
     stage.pause(0.3)
     if commits:
         client.end(commit=True)
-    stage.wait(lambda: not coordinator.shell.machine.has_deadlines(0), "the transaction stays open", 2.0)
+    stage.wait(lambda: not coordinator.shell.machine.has_deadline_before(0), "the transaction stays open", 2.0)
 
 
 def slow_quorum() -> tuple[Stage, list[Any]]:

@@ -214,7 +214,7 @@ def outlast_retention(stage: TieringStage, node: int) -> None:
     stage.pause(0.3)
     stage.isolate(node)
     # The request goes to a random host, which may be the one that is cut off.
-    while stage.judge.image.topic_config(TOPIC, "retention.ms") != "-1":
+    while stage.judge.image.topic_config_value(TOPIC, "retention.ms") != "-1":
         stage.faults.configure("retention.ms", "-1")
         stage.pause(0.1)
     stage.pause(5.0)

@@ -62,7 +62,7 @@ def test_nobody_leads_until_an_admin_decides() -> None:
 def test_where_it_is_allowed_whoever_lives_leads_at_once_and_the_old_leader_cuts_its_log() -> None:
     stage = alone("on")
     stage.hosts[3].start()
-    stage.wait(lambda: stage.judge.image.is_eligible(3), "node 3 is not back")
+    stage.wait(lambda: stage.judge.image.is_eligible_for_isr(3), "node 3 is not back")
     # It may have fetched what it missed: node 2 goes before.
     stage.isolate(2)
     stage.wait(lambda: stage.leads(3), "node 3 does not lead", ELECTED_S)

@@ -39,7 +39,7 @@ def test_the_quorum_moves_and_ends_whole() -> None:
         for process in world.controllers():
             raft = process.member.raft
             if raft is not None and process.host in world.quorum.voters:
-                assert set(newest_set(raft.log, raft.log.end)[1]) == set(world.quorum.voters)
+                assert set(newest_set(raft.log, raft.log.end_offset)[1]) == set(world.quorum.voters)
 
 
 def test_one_seed_is_one_history() -> None:
@@ -101,5 +101,5 @@ def test_two_of_three_voters_found_a_cluster_and_the_third_joins_it() -> None:
     for nodes in ((2, 3), (1,)):
         for node in nodes:
             world.hosts[node].start()
-        world.run_until(lambda nodes=nodes: all(map(world.judge.image.is_eligible, nodes)), 15.0)
+        world.run_until(lambda nodes=nodes: all(map(world.judge.image.is_eligible_for_isr, nodes)), 15.0)
     assert world.voters == (1, 2, 3) and world.crashes == []

@@ -157,7 +157,7 @@ class TieringJudge:
     def writing(self, key: str, data: bytes) -> None:
         prefix, name = _split(key)
         if name == names.MANIFEST:
-            self._recorded(prefix, objects.decode(data, Manifest, key))
+            self._recorded(prefix, objects.decode_object(data, Manifest, key))
         elif name in self.named.get(prefix, ()) and self.world.bucket.objects.get(key, data) != data:
             raise Violated(f"S3: {key} is overwritten")
 
@@ -177,13 +177,13 @@ class TieringJudge:
         key, old = _key(new), self.manifests.get(prefix, new)
         who = f"manifest {new.revision} of t-{key[1]} in epoch {new.epoch}"
         aside = [(entry.start, entry.end) for entry in new.set_aside]
-        self.world.note(f"{who}: {new.log_start} to {new.remote_end}, aside {aside}" + ", removed" * new.removed)
+        self.world.note(f"{who}: {new.log_start} to {new.remote_end_offset}, aside {aside}" + ", removed" * new.removed)
         self.manifests[prefix] = new
         ends = self._remote_ends
-        ends[key, new.source.tier_id] = max(ends.get((key, new.source.tier_id), 0), new.remote_end)
+        ends[key, new.source.tier_id] = max(ends.get((key, new.source.tier_id), 0), new.remote_end_offset)
         if not self._is_current(new):
             return
-        if new.writer_rank < old.writer_rank:
+        if new.generation_and_epoch < old.generation_and_epoch:
             raise Violated(f"S2: {who} replaces one of epoch {old.epoch}")
         if new.removed or (aside and not self.world.settings.unclean):
             raise Violated(f"S3: {who} gives up records without cause")
@@ -213,8 +213,8 @@ class TieringJudge:
                     raise Violated(f"S2: at offset {position}, {who} does not have the committed batch")
                 self.uploaded.setdefault((truth.key, batch.next), {})[batch.epoch] = batch
                 position = batch.next
-        if position != manifest.remote_end:
-            raise Violated(f"S2: {who} ends at {manifest.remote_end}, but its batches at {position}")
+        if position != manifest.remote_end_offset:
+            raise Violated(f"S2: {who} ends at {manifest.remote_end_offset}, but its batches at {position}")
 
     def _was_true(self, truth: Truth, batch: Batch) -> bool:
         """A leader of an unclean election may hold an uploaded batch that it has not committed again yet."""
@@ -236,7 +236,7 @@ class TieringJudge:
         if data is None or (len(data), objects.checksum(data)) != (ref.size, ref.checksum):
             raise Violated(f"S2: a manifest names {ref.name}, which is {'missing' if data is None else 'damaged'}")
         if ref not in self._decoded:
-            self._decoded[ref] = objects.decode(data, kind, ref.name) if kind else parse(data)
+            self._decoded[ref] = objects.decode_object(data, kind, ref.name) if kind else parse(data)
             self.world.count(f"{ref.name.rpartition('.')[2]} recorded")
         return self._decoded[ref]
 
@@ -244,13 +244,15 @@ class TieringJudge:
         """The keys of the chunks of the manifest's segments that end at this offset or before."""
         manifest = self.manifest(truth)
         assert manifest is not None
-        prefix, named = manifest.source.prefix, dict[str, int]()
+        prefix, named = manifest.source.key_prefix, dict[str, int]()
         list(self._batches(prefix, manifest.spans, named))
         stems = ((name, names.parse_stem(name)) for name in named if name.endswith(names.CHUNK))
         return [
             prefix + name
             for name, stem in stems
-            if stem and stem.end <= offset and not any(aside.may_contain(stem) for aside in manifest.set_aside)
+            if stem
+            and stem.end <= offset
+            and not any(aside.may_contain_objects_of(stem) for aside in manifest.set_aside)
         ]
 
     def has_freed(self, truth: Truth, offset: int) -> bool:
@@ -293,14 +295,21 @@ class TieringJudge:
             return "a removal is pending"
         for truth in world.tiered():
             manifest = self.manifest(truth)
-            if manifest is None or manifest.remote_end < truth.end:
+            if manifest is None or manifest.remote_end_offset < truth.end:
                 return f"{truth.describe()} is not uploaded"
             if late := self._late_retention(truth, manifest):
                 return late
-            expected |= {manifest.source.prefix + name for name in self.named[manifest.source.prefix]}
+            expected |= {manifest.source.key_prefix + name for name in self.named[manifest.source.key_prefix]}
             # The failed attempts among set-aside segments go with these.
-            stems = ((key, names.parse_stem(key.removeprefix(manifest.source.prefix))) for key in world.bucket.objects)
-            expected |= {key for key, stem in stems for aside in manifest.set_aside if stem and aside.may_contain(stem)}
+            stems = (
+                (key, names.parse_stem(key.removeprefix(manifest.source.key_prefix))) for key in world.bucket.objects
+            )
+            expected |= {
+                key
+                for key, stem in stems
+                for aside in manifest.set_aside
+                if stem and aside.may_contain_objects_of(stem)
+            }
         # A node that dies in its check of the store leaves one small object, which its next check replaces.
         left = sorted(key for key in world.bucket.objects.keys() - expected if PROBES not in key)
         return f"nothing names {left}" if left else ""

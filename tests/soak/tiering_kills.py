@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import logeion
-from logeion.cli.kit.common import run_client
+from logeion.cli.kit.common import run_with_cluster_client
 from logeion.client.admin.operations import Operations
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.minio import Minio
@@ -128,7 +128,7 @@ class Tiered(Workload):
         self.wait(lambda: cluster.actors("partition", node=node, name=key), "the new replica as leader")
 
     def reassign(self, where: logeion.TopicPartition, nodes: list[int]) -> None:
-        errors = run_client(
+        errors = run_with_cluster_client(
             self.cluster.bootstrap, WITHIN_S, lambda to: Operations(to).reassign_partitions({where: nodes})
         )
         assert errors == {where: None}, errors

@@ -78,7 +78,7 @@ def test_an_operators_pause_lasts_but_a_hang_is_mended(cluster, run, send, of):
 def test_a_pause_ends_with_the_node_actor_that_has_ordered_it(cluster, run):
     gateway, agent = cluster.actor("gateway/2"), cluster.actor("node/2")
     run("actor pause gateway/2 --for 10m --yes")
-    eventually(lambda: host.is_stopped(gateway.pid), "the pause")
+    eventually(lambda: host.is_process_suspended(gateway.pid), "the pause")
     cluster.kill(agent)
     assert run.actor("gateway/2")["pid"] == gateway.pid
 

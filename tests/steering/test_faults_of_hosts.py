@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 import logeion
-from logeion.actors.lanes.network_faults import delay_s, stall_s
+from logeion.actors.lanes.network_faults import flapping_and_loss_delay_s, injected_delay_s
 from logeion.actors.messages import Hello
 from logeion.actors.runtime.faults.host_faults import HostFaults
 from logeion.console.steering import Fault, Target
@@ -159,13 +159,19 @@ def at(node):
 
 def test_the_shapes_of_bad_networks():
     def heard(peer, me):
-        return [node for node in range(1, 6) if node != me and not math.isinf(delay_s([peer], at(me), at(node)))]
+        return [
+            node for node in range(1, 6) if node != me and not math.isinf(injected_delay_s([peer], at(me), at(node)))
+        ]
 
     assert [heard(fault("ring", 1, 2, 3, 4, 5), me) for me in (1, 3)] == [[2, 5], [2, 4]]
     assert [heard(fault("one-way", 1), me) for me in (1, 2)] == [[], [1, 3, 4, 5]]
     flap = [fault("flap", 1, delay_ms=1000)]
-    assert [stall_s(flap, at(1), at(2), now) for now in (250, 1500, 2500)] == [0.75, 0, 0.5]
-    assert 700 < sum(bool(stall_s([fault("loss", 1, percent=20)], at(2), at(1), 0)) for _ in range(5000)) < 1300
+    assert [flapping_and_loss_delay_s(flap, at(1), at(2), now) for now in (250, 1500, 2500)] == [0.75, 0, 0.5]
+    assert (
+        700
+        < sum(bool(flapping_and_loss_delay_s([fault("loss", 1, percent=20)], at(2), at(1), 0)) for _ in range(5000))
+        < 1300
+    )
 
 
 def test_a_slow_processor_rests_four_times_as_long_as_it_works(monkeypatch):

@@ -20,7 +20,7 @@ from logeion.actors.lanes.taps import LEASE_S, Taps
 from logeion.actors.node.chaos import targets
 from logeion.actors.runtime.output.recent_log import RecentLog, redact_bytes
 from logeion.actors.tree.options import Options, load_settings
-from logeion.cli.actors.tree_lines import tree_lines
+from logeion.cli.actors.tree_lines import format_tree_lines
 from logeion.cli.scenarios.file import read_scenario
 from logeion.cli.scenarios.report import Played, Seen, make_report
 from logeion.cli.shells.completer import ShellCompleter
@@ -136,7 +136,7 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
     ],
 )
 def test_a_fault_affects_only_the_lanes_of_its_targets(affected, peer, expected):
-    assert network_faults.delay_s([affected], LEADER, peer) == expected
+    assert network_faults.injected_delay_s([affected], LEADER, peer) == expected
 
 
 def test_only_up_allows_faults_by_default():
@@ -161,11 +161,11 @@ def test_a_trace_shows_a_short_list_of_numbers():
 def test_a_trace_counts_what_it_leaves_out_and_ends_when_it_is_not_read(monkeypatch):
     loop, taps = Loop(), Taps()
     monkeypatch.setattr(traces, "time", SimpleNamespace(monotonic=loop.time, time_ns=lambda: 0))
-    taps.read_trace(loop, LEADER.actor, 0)
+    taps.start_or_read_trace(loop, LEADER.actor, 0)
     for _ in range(traces.LINES_PER_S + 7):
         taps.trace_message("in", HeldLane, 1, m.Ping(), ())
     loop.advance(1)
-    last, note = taps.read_trace(loop, LEADER.actor, traces.LINES_PER_S - 1)
+    last, note = taps.start_or_read_trace(loop, LEADER.actor, traces.LINES_PER_S - 1)
     assert last.text == "#1 Ping" and note.text.startswith("7 more") and taps.on
     loop.advance(LEASE_S)
     assert not taps.on and not taps.traces
@@ -188,22 +188,31 @@ def test_the_last_error_names_the_exception_without_its_bytes():
 def test_any_group_can_be_named_with_its_node(group):
     target = Target(1, f"coordinator/{group}", 7)
     assert (
-        targets.resolve_target(target.name, [NodeTree(node=1, state="running", actors=[row(target.actor)])], 1)
+        targets.resolve_target(
+            target.qualified_name, [NodeTree(node=1, state="running", actors=[row(target.actor)])], 1
+        )
         == target
     )
-    assert (targets.actor_search_text(target.name), targets.parse_node_id(target.name)) == (target.actor, 1)
+    assert (targets.actor_search_text(target.qualified_name), targets.parse_node_id(target.qualified_name)) == (
+        target.actor,
+        1,
+    )
 
 
 def test_long_and_hostile_names_fit_a_narrow_terminal():
     actor = row("coordinator/\x1b[2J" + "x" * 200 + "-17", last_error="boom\n" * 40, last_error_ms=0)
-    lines = tree_lines(Tree(chaos=False, faults=[], nodes=[NodeTree(node=1, state="running", actors=[actor])]), 80, 24)
+    lines = format_tree_lines(
+        Tree(chaos=False, faults=[], nodes=[NodeTree(node=1, state="running", actors=[actor])]), 80, 24
+    )
     assert all(line.cell_len <= 80 and line.plain.isprintable() for line in lines) and "x-17" in lines[2].plain
 
 
 def test_the_tree_shows_each_actor_below_its_parent():
     family = {"supervisor/1": None, "worker/1.1": "supervisor/1", "node/1": "supervisor/1", "replica/a-0": "worker/1.1"}
     actors = [replace(row(name), kind=name.partition("/")[0], parent=parent) for name, parent in family.items()]
-    lines = tree_lines(Tree(chaos=False, faults=[], nodes=[NodeTree(node=1, state="running", actors=actors)]), 80, 24)
+    lines = format_tree_lines(
+        Tree(chaos=False, faults=[], nodes=[NodeTree(node=1, state="running", actors=actors)]), 80, 24
+    )
     names = [line.plain.partition("running")[0].rstrip() for line in lines[1:]]
     assert names == ["node 1", "└ supervisor/1", "  ├ node/1", "  └ worker/1.1", "    └ replica/a-0"]
 

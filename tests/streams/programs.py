@@ -77,7 +77,7 @@ if __name__ == "__main__":
 
     def deadly(runtime: Runtime) -> None:
         unwrapped(runtime)
-        if any(machine.outputs for machine in runtime._running_machines()) or runtime.counts.records:
+        if any(machine.uncommitted_outputs for machine in runtime._running_machines()) or runtime.counts.records:
             os.kill(os.getpid(), signal.SIGKILL)
 
     setattr(Runtime, step, deadly)

@@ -81,7 +81,7 @@ class Scene(contextlib.ExitStack):
                 return [topic.read(where, raw) async for where, raw in consumer]
 
         def enough() -> list[list[Record[Any, Any]]]:
-            found = get_background_loop().run(read())
+            found = get_background_loop().run_and_wait(read())
             return [found] if len(found) >= count else []
 
         def errors() -> str:
@@ -109,7 +109,9 @@ class Scene(contextlib.ExitStack):
         """Removes all members, as the end of their sessions would."""
         members = [apis.MemberIdentity("", member.instance_id) for member in self.admin.group(self.name).members]
         request = apis.LeaveGroupRequest(group_id=self.name, members=members)
-        get_background_loop().run(Coordinator(self.client.cluster, GROUP, self.name).send_request(LEAVE_GROUP, request))
+        get_background_loop().run_and_wait(
+            Coordinator(self.client.cluster, GROUP, self.name).send_request(LEAVE_GROUP, request)
+        )
 
     def make_again(self, topic: str) -> None:
         self.admin.delete_topic(topic)

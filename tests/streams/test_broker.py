@@ -119,12 +119,12 @@ def test_a_run_to_the_end_fires_overdue_timers_of_the_wall_clock_and_warns_of_th
     counter, fired = scene.counter(), []
     by_wall = counter.processor.timer("by-wall", key=str, clock="wall")(lambda key, task: fired.append("wall"))
     by_event = counter.processor.timer("by-event", key=str)(lambda key, task: fired.append("event"))
-    due_ms = runtime.wall_ms() + streams.HOUR // 2
+    due_ms = runtime.wall_clock_ms() + streams.HOUR // 2
     counter.processor.on(counter.source)(lambda record, task: (by_wall.set("a", due_ms), by_event.set("a", due_ms)))
     scene.send(counter.source, "a")
     scene.run(counter.processor)
     assert not fired and "overdue" not in caplog.text
-    monkeypatch.setattr(runtime, "wall_ms", lambda: due_ms)
+    monkeypatch.setattr(runtime, "wall_clock_ms", lambda: due_ms)
     scene.run(counter.processor)
     assert fired == ["wall"] and re.findall(r"timer '(.*?)' .* is overdue", caplog.text) == ["by-event"]
 

@@ -443,4 +443,4 @@ def test_a_view_refuses_an_asyncio_client(scene: Scene) -> None:
             streams.view(client, keeper(scene, int)[1])
 
     with pytest.raises(logeion.errors.ConfigError, match=r"logeion\.connect"):
-        get_background_loop().run(view())
+        get_background_loop().run_and_wait(view())

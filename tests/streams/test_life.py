@@ -89,7 +89,7 @@ def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
     counter = scene.counter()
     send_with_gaps(scene, counter, 2)
     run_to(scene, counter.processor, 3)
-    earlier = get_background_loop().run(create._fetch_group_positions(scene.client.cluster))
+    earlier = get_background_loop().run_and_wait(create._fetch_group_positions(scene.client.cluster))
 
     async def positions(cluster: object) -> create.Positions:
         return earlier
@@ -149,22 +149,22 @@ def test_a_repartitioned_input_and_a_history_are_restored(
     for at_ms, value in ((0, 1), (100, 1000)):
         scene.send(rates, ["all"], value, timestamp_ms=at_ms)
     scene.send(source, "abcd", 0, timestamp_ms=10)
-    delete_before = Repartitioning.delete_before
+    delete_before = Repartitioning.delete_records_before
     if works_meanwhile:
-        monkeypatch.setattr(Repartitioning, "delete_before", lambda *_, at_once: asyncio.sleep(0))
+        monkeypatch.setattr(Repartitioning, "delete_records_before", lambda *_, at_once: asyncio.sleep(0))
     scene.run(processor)
     scene.send(source, "abcd", 0, timestamp_ms=20)
-    extend = create._extend_copies
+    extend = create._copy_partitions_to_end
 
     async def extend_late(*arguments: Any) -> None:
         """The processor deletes records of its repartition topic before they are copied."""
-        monkeypatch.setattr(create, "_extend_copies", extend)
+        monkeypatch.setattr(create, "_copy_partitions_to_end", extend)
         await asyncio.to_thread(scene.run, processor)
         await extend(*arguments)
 
     if works_meanwhile:
-        monkeypatch.setattr(Repartitioning, "delete_before", delete_before)
-        monkeypatch.setattr(create, "_extend_copies", extend_late)
+        monkeypatch.setattr(Repartitioning, "delete_records_before", delete_before)
+        monkeypatch.setattr(create, "_copy_partitions_to_end", extend_late)
     save(scene)
     delete(scene)
     restore(scene)
@@ -246,8 +246,8 @@ def test_a_processor_without_state_goes_back_once_even_if_the_reset_keeps_the_me
     scene.send(source, "abc")
     run_to(scene, processor, 3)
     tp, groups = TopicPartition(source.name, 0), GroupOffsets(scene.client.cluster)
-    metadata = get_background_loop().run(groups.committed(scene.name))[tp].metadata
-    get_background_loop().run(groups.commit(scene.name, {tp: 1}, {tp: metadata}))
+    metadata = get_background_loop().run_and_wait(groups.fetch_offsets_with_metadata(scene.name))[tp].metadata
+    get_background_loop().run_and_wait(groups.commit(scene.name, {tp: 1}, {tp: metadata}))
     assert [scene.run(processor).records for _ in range(2)] == [2, 0]
     assert scene.values(sink, 5) == list("abcbc")
 

@@ -182,14 +182,14 @@ def test_rows_are_due_in_order_whatever_is_saved_and_paged(steps: list[tuple[str
         file, model = store.Store(":memory:", ["t"]), {}
         kept = rows.Rows("t", file)
         for name, due, commits in steps:
-            key = kept.next_due()[1] if due is None else name.encode()
+            key = kept.next_due_time_and_key()[1] if due is None else name.encode()
             kept.put(key, store.ABSENT if due is None else (b"", due))
             model[key] = due
             if commits:
-                file.write({"t": kept.changed}, {})
+                file.write_rows_and_offsets({"t": kept.changed}, {})
                 kept.on_committed()
             due_rows = [(due, key) for key, due in model.items() if due is not None]
-            assert kept.next_due() == min(due_rows, default=(rows.NEVER, b""))
+            assert kept.next_due_time_and_key() == min(due_rows, default=(rows.NEVER, b""))
         file.close()
 
 
@@ -382,9 +382,9 @@ def test_time_stands_while_no_broker_confirms_the_end() -> None:
     for wall_ms, fresh in ((0, True), (5000, False), (9000, True), (10_009, True)):
         machine.on_fetched("in", Fetched([], 1, 0, fresh))
         work(machine, wall_ms)
-    assert machine.outputs == []
+    assert machine.uncommitted_outputs == []
     work(machine, 10_010)
-    assert len(machine.outputs) == 1
+    assert len(machine.uncommitted_outputs) == 1
 
 
 def test_one_record_fifty_minutes_ahead_makes_no_other_late() -> None:
@@ -450,7 +450,7 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
         work(machine, wall_ms)
         records = [
             RawRecord(0, record.timestamp_ms, record.key, record.value, list(record.headers))
-            for record in machine.outputs
+            for record in machine.uncommitted_outputs
         ]
         machine.on_committed(streams.Counts())
         reader.on_fetched("out", Fetched(records, 0, 0, True))
@@ -459,9 +459,9 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     pass_on(fast, range(35), 1000)
     pass_on(slow, range(35), 1000)
     pass_on(silent, range(0), 1000)
-    assert not (feeds and reader.outputs)
+    assert not (feeds and reader.uncommitted_outputs)
     pass_on(silent, range(0), 2001)
-    assert [record.value for record in reader.outputs] == [b"20" if feeds else b"10"] * 3
+    assert [record.value for record in reader.uncommitted_outputs] == [b"20" if feeds else b"10"] * 3
     reader.on_committed(counts)
     assert counts.late == late
 
@@ -479,7 +479,7 @@ def test_a_mark_does_not_overtake_the_older_records_of_another_input(marks: list
     machine.on_fetched("out", Fetched(marks, 2, 0, True))
     machine.on_fetched("in", Fetched([RawRecord(0, 5, b"a", b"1")], 1, 0, True))
     work(machine)
-    assert len(machine.outputs) == 1
+    assert len(machine.uncommitted_outputs) == 1
     machine.on_committed(counts)
     assert counts.late == 0
 
@@ -504,7 +504,9 @@ def test_a_task_that_waits_for_its_upstream_names_it_and_does_not_say_that_it_is
     machine.on_fetched("in", Fetched([mark(streams.DAY, 0, 2), mark(5, 1, 2)], 2, 0, True))
     for wall_ms in (streams.DAY, 2 * streams.DAY):
         work(machine, wall_ms)
-    assert msgspec.json.decode(machine.outputs[-1].headers[0][1], type=Mark) == Mark("p", 0, 1, 5, idle=False)
+    assert msgspec.json.decode(machine.uncommitted_outputs[-1].headers[0][1], type=Mark) == Mark(
+        "p", 0, 1, 5, idle=False
+    )
     assert machine.lagging_upstream_task == "task 1 of processor 'up', which feeds in"
 
 
@@ -526,4 +528,4 @@ def test_a_false_mark_is_a_bad_record() -> None:
 def test_an_older_version_keeps_the_upstream_times_of_an_input_that_it_does_not_know() -> None:
     time = StreamTime(Times(5, 5, {"new feeder": [5]}), None, ["old"])
     time.observe_event_time(100, 1_000)
-    assert (time.now_ms, time.checkpoint_times.upstream) == (100, {"new feeder": [5]})
+    assert (time.now_ms, time.times_for_checkpoint.upstream) == (100, {"new feeder": [5]})

@@ -110,9 +110,9 @@ class World:
         if dice.random() < crashes:
             self.machines[task.partition] = self.started(task.partition)
         elif task.has_uncommitted_work and dice.random() < 0.7:
-            for output in (*task.outputs, *task.build_changelog_records()):
+            for output in (*task.uncommitted_outputs, *task.build_changelog_records()):
                 self.append(output.topic, output.value, output.key, output.partition or 0, output.timestamp_ms)
-            self.stores[task.partition].write(task.changed_rows, {})
+            self.stores[task.partition].write_rows_and_offsets(task.changed_rows, {})
             task.on_committed(self.counts)
 
     def results(self, topic: Topic[Any, Any]) -> list[Any]:

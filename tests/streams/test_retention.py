@@ -14,7 +14,7 @@ from logeion import Acl, Topic, streams
 from logeion.client.admin.retention import parse_retention
 from logeion.streams import DAY, views
 from logeion.streams.cluster import copies, table_warnings
-from logeion.streams.cluster.copies import wall_ms
+from logeion.streams.cluster.copies import wall_clock_ms
 from logeion.streams.task.inputs import Fetched
 from logeion.streams.task.table_gaps import TombstoneWatch
 from logeion.testing.secured import secured_broker
@@ -94,7 +94,7 @@ def test_a_view_warns_once_if_it_was_behind_for_longer_than_tombstones_last(
     scene.read(counter.sink, 1)
     with streams.view(scene.client, counter.counts) as counts:
         for count, days in enumerate((0, 9, 18), 2):
-            monkeypatch.setattr(views, "wall_ms", itertools.repeat(wall_ms() + days * DAY).__next__)
+            monkeypatch.setattr(views, "wall_clock_ms", itertools.repeat(wall_clock_ms() + days * DAY).__next__)
             scene.send(counter.source, "a")
             until(lambda count=count: counts.get("a") == count, WAIT_S)
             counts.catch_up()
@@ -109,7 +109,7 @@ def test_an_everywhere_table_under_retention_warns_and_keeps_its_file(
     assert lookups.ask() == "kept" and caplog.text.count("cleanup.policy=compact") == 1
     scene.send(lookups.rows, "bc")
     scene.admin.delete_records(lookups.rows.name, 0, 1)
-    monkeypatch.setattr(copies, "wall_ms", lambda: wall_ms() + 9 * DAY)
+    monkeypatch.setattr(copies, "wall_clock_ms", lambda: wall_clock_ms() + 9 * DAY)
     assert lookups.ask() == "kept" and "may lack rows" not in caplog.text
     assert lookups.ask("new-host") is None and "may lack rows" in caplog.text
 
@@ -121,7 +121,7 @@ def test_a_table_that_has_missed_a_tombstone_says_so_on_any_host(
     lookups = Lookups(scene, COMPACT | {"segment.ms": "1", "min.cleanable.dirty.ratio": "0"}, everywhere=False)
     assert lookups.ask() == "kept"
     scene.send(lookups.rows, "b")
-    monkeypatch.setattr(table_warnings, "wall_ms", lambda: wall_ms() + 9 * DAY)
+    monkeypatch.setattr(table_warnings, "wall_clock_ms", lambda: wall_clock_ms() + 9 * DAY)
     assert lookups.ask() == "kept" and "the table of" not in caplog.text
     scene.admin.alter_topic(lookups.rows.name, set_values={"delete.retention.ms": "1"})
     scene.send(lookups.rows, "a", None)
@@ -141,14 +141,14 @@ def test_writers_warn_once_of_records_that_are_due(scene: Scene, caplog: pytest.
     for configs in (WEEKLY, *harmless, {"message.timestamp.type": "LogAppendTime"}):
         sinks.append(Topic(f"{scene.name}-{len(sinks)}"))
         scene.admin.create_topic(sinks[-1].name, partitions=1, configs=configs)
-    counter, old_ms = scene.counter(), wall_ms() - 8 * DAY
+    counter, old_ms = scene.counter(), wall_clock_ms() - 8 * DAY
     counter.processor.on(counter.source)(lambda record, task: [task.send(sink, b"", b"key") for sink in sinks])
     scene.start(counter.processor)
     for count in (1, 2):
         scene.send(counter.source, "a", timestamp_ms=old_ms)
         scene.read(counter.sink, count)
     assert [sinks[0].name in text for text in caplog.messages if "retention" in text] == [True]
-    lines = "".join(json.dumps({"value": "", "timestamp": at_ms}) + "\n" for at_ms in (wall_ms(), old_ms, old_ms))
+    lines = "".join(json.dumps({"value": "", "timestamp": at_ms}) + "\n" for at_ms in (wall_clock_ms(), old_ms, old_ms))
     done = run_logeion("produce", sinks[0].name, "-b", scene.bootstrap, "--input", "json", given=lines)
     assert (done.returncode, done.stderr.count("than its retention")) == (0, 1)
 

@@ -106,7 +106,7 @@ def test_idle_follows_a_step_of_the_clock_only_once_it_has_lasted(lasts_s: int, 
         wall_ms = second * SECOND + (YEAR if 0 <= second - 30 < lasts_s else 0)
         machine.doubts_clock = steps.check_for_clock_jump(wall_ms, second)
         work(machine, wall_ms)
-    assert len(machine.outputs) == closed
+    assert len(machine.uncommitted_outputs) == closed
 
 
 def test_other_processors_are_not_told_a_time_that_is_ahead_of_the_clock() -> None:
@@ -177,7 +177,7 @@ def test_marks_count_once_they_have_been_a_little_ahead_for_a_minute() -> None:
 
 def test_all_windows_before_a_checkpoint_of_an_earlier_release_count_as_emitted() -> None:
     time = StreamTime(msgspec.convert({"stream_ms": YEAR, "highest_ms": YEAR}, Times), None, [])
-    time.add_window("w")
+    time.init_emitted_ranges("w")
     time.observe_event_time(DAY, DAY)
     assert [time.emitted["w"].may_have_been_emitted(at_ms) for at_ms in (DAY, YEAR, YEAR + 1)] == [True, True, False]
 

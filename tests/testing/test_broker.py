@@ -13,7 +13,7 @@ import pytest
 from kafka import KafkaConsumer
 
 import logeion.testing
-from logeion.host import is_stopped, running_pids
+from logeion.host import is_process_suspended, running_pids
 from logeion.log.formats.names import CLEAN_SHUTDOWN
 from logeion.testing import Broker, Cluster, TopicFactory, running
 from tests.harness.command import run_logeion
@@ -105,7 +105,7 @@ def test_a_signal_together_with_the_end_of_the_pipe_lets_the_logs_close(nodes, t
         (log,) = tmp_path.rglob("orders-0")
         command = cluster._launcher.process
         command.send_signal(signal.SIGSTOP)
-        until(lambda: is_stopped(command.pid), LIMIT_S)
+        until(lambda: is_process_suspended(command.pid), LIMIT_S)
         command.terminate()
         os.close(cluster._tie)
         cluster._tie = -1
@@ -123,13 +123,13 @@ def test_a_restart_of_the_only_node_lets_the_logs_close(tmp_path, monkeypatch):
     try:
         cluster.produce(cluster.topic(name="orders"), "teapot")
         (log,) = tmp_path.rglob("orders-0")
-        launch, closed = cluster._launch, []
+        launch, closed = cluster._launch_server_process, []
 
         def look_and_launch(*arguments):
             closed.append((log / CLEAN_SHUTDOWN).exists())
             launch(*arguments)
 
-        monkeypatch.setattr(cluster, "_launch", look_and_launch)
+        monkeypatch.setattr(cluster, "_launch_server_process", look_and_launch)
         cluster.restart(1)
         assert closed == [True]
     finally:

@@ -11,7 +11,7 @@ import pytest
 import logeion
 from logeion import streams
 from logeion.testing import kafka
-from logeion.testing.processors import delete_state, list_processor_names
+from logeion.testing.processors import delete_processor_state, list_processor_names
 
 pytestmark = pytest.mark.second_tier
 
@@ -99,5 +99,5 @@ def test_a_processor_begins_anew_in_each_test(logeion_broker, logeion_topic, sta
     logeion_broker.produce(visits, "/", "ada", partition=0)
     streams.run(processor, logeion_broker.bootstrap, until="end", state_dir=state_dir)
     logeion_broker.assert_produced(totals, value=1, timeout_s=60)
-    delete_state(logeion_broker, "twice", [totals.name])
+    delete_processor_state(logeion_broker, "twice", [totals.name])
     assert "twice" in list_processor_names(logeion_broker), "only the deletion of an input takes the state along"

@@ -9,8 +9,8 @@ import pytest
 
 import logeion
 import logeion.testing
-from logeion.actors.settings.kafka_names import find_equivalent
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.kafka_names import find_equivalent_setting
+from logeion.actors.settings.loading import load_config
 from logeion.actors.settings.translation import translate_settings
 
 pytest_plugins = ["pytester"]
@@ -57,7 +57,7 @@ def test_milliseconds_win_over_hours_and_each_ignored_setting_is_named():
 
 def test_a_node_accepts_the_ids_of_a_compose_file(tmp_path):
     broker = logeion.testing.Broker(tmp_path, {"CLUSTER_ID": "abc", "KAFKA_BROKER_ID": -1})
-    config = load(environment=broker._popen_options()["env"]).config
+    config = load_config(environment=broker._popen_options()["env"]).config
     assert (config.cluster.id, config.node.id) == ("abc", 1)
     assert [warning.split()[0] for warning in broker.warnings] == ["KAFKA_BROKER_ID=-1"]
 
@@ -74,11 +74,11 @@ def test_of_two_brokers_that_start_together_one_gets_the_port(tmp_path, reserved
 @pytest.mark.second_tier
 def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_client, reserved, monkeypatch, caplog):
     usual = {row.name: row.value for row in logeion_client.admin.broker_configs(1) if "logeion." not in row.name}
-    assert [name for name in usual if not find_equivalent(name)] == []
+    assert [name for name in usual if not find_equivalent_setting(name)] == []
     given = {
         name: int(value) + 1
         for name, value in usual.items()
-        if find_equivalent(name).ours and (value or "").isdigit() and int(value) < 2**31 - 1
+        if find_equivalent_setting(name).ours and (value or "").isdigit() and int(value) < 2**31 - 1
     }
     assert len(given) > 40
     port = reserved.getsockname()[1]

@@ -119,6 +119,6 @@ def test_a_record_from_the_future_keeps_no_uploaded_segment_on_the_disk(rig: Rig
     leader.write(1, timestamp=NOW + 3_000_000)
     leader.write(1)
     rig.run()
-    leader.log.configure(replace(leader.log.config, local_retention_bytes=-1, local_retention_ms=1000))
+    leader.log.update_config(replace(leader.log.config, local_retention_bytes=-1, local_retention_ms=1000))
     leader.log.apply_retention(NOW + 2000)
-    assert (leader.log.start_offset, leader.log.local_start) == (0, 8)
+    assert (leader.log.start_offset, leader.log.local_start_offset) == (0, 8)

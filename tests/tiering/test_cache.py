@@ -23,7 +23,7 @@ from logeion.log.disk.files import Files
 from logeion.log.formats.txn_index import Ended
 from logeion.tiering import objects
 from logeion.tiering.chunks import Chunk, Index
-from logeion.tiering.manifest import Span, page_span
+from logeion.tiering.manifest import Span, build_page_span
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import Stored
 from logeion.wire.batch import iter_headers
@@ -52,7 +52,9 @@ class World:
         ]
         segments = [self._segment(self.chunks[at : at + 2]) for at in range(0, len(self.chunks), 2)]
         pages = [segments[at : at + 2] for at in range(0, len(segments), 2)]
-        self.spans = [page_span(page, self._put(f"{page[0].start}.page", objects.encode(page))) for page in pages]
+        self.spans = [
+            build_page_span(page, self._put(f"{page[0].start}.page", objects.encode_object(page))) for page in pages
+        ]
         self.system = System(asyncio.get_running_loop(), Config(tiering=TieringSection(cache_bytes=cache_bytes)))
         self.remote = RemoteLog(self, "")
         self.cache = cache.Cache(self.system, folder)
@@ -62,7 +64,7 @@ class World:
         return objects.Ref.from_data(name, data)
 
     def _segment(self, chunks: list[Chunk]) -> Span:
-        ref = self._put(f"{chunks[0].start}.index", objects.encode(Index(chunks, [], b"")))
+        ref = self._put(f"{chunks[0].start}.index", objects.encode_object(Index(chunks, [], b"")))
         return Span(chunks[0].start, chunks[-1].end, 0, max(chunk.max_timestamp for chunk in chunks), 0, ref)
 
     async def get(self, key: str, *, bytes_max: int) -> Stored:
@@ -71,7 +73,7 @@ class World:
         return Stored(self.objects[key], "")
 
     async def chunk(self, number: int) -> m.ChunkCached:
-        return await self.cache.get(self.remote, Index([], [], b""), self.chunks[number])
+        return await self.cache.get_or_download_chunk(self.remote, Index([], [], b""), self.chunks[number])
 
     async def search(self, **question: Any) -> int:
         wish, system = m.SearchRemote(topic_id="", partition=0, epoch=0, **question), self.system

@@ -135,12 +135,12 @@ def test_an_old_snapshot_of_the_disk_is_recovered_and_the_newer_records_are_rest
 def test_health_and_the_console_warn_of_records_that_the_store_has_set_aside(node: Served, store: Path) -> None:
     node.stop(1)
     [path] = store.rglob("manifest")
-    whole = objects.decode(path.read_bytes(), Manifest, "")
-    data = objects.encode(replace(whole, spans=whole.spans[-1:], log_start=1))
+    whole = objects.decode_object(path.read_bytes(), Manifest, "")
+    data = objects.encode_object(replace(whole, spans=whole.spans[-1:], log_start=1))
     ref = objects.Ref.from_data(f"{Stem(1, 2, 0, 9, 1)}{ASIDE}", data)
     path.with_name(ref.name).write_bytes(data)
-    aside = SetAside(1, 2, whole.spans[-1].size, whole.writer_rank, ref)
-    path.write_bytes(objects.encode(replace(whole, set_aside=[aside])))
+    aside = SetAside(1, 2, whole.spans[-1].size, whole.generation_and_epoch, ref)
+    path.write_bytes(objects.encode_object(replace(whole, set_aside=[aside])))
     node.start(1)
     warning = "records of t-0 are set aside in the store: see `logeion tiering list`"
     await_problem(node, f"warning: {warning}")

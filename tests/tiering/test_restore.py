@@ -26,7 +26,7 @@ from logeion.tiering.chunks import Chunk, Index
 from logeion.tiering.manifest import Manifest, SetAside
 from logeion.wire.batch import iter_headers, stamped
 from logeion.wire.copies import MARK, SOURCE_ID
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.records import Record, build_batch
 from tests.harness.broker import Broker, running_broker
 from tests.harness.copies import copy
@@ -51,7 +51,9 @@ def pair(offset: int, producer: int = -1) -> bytes:
 
 
 def marker(offset: int, producer: int, *, commit: bool) -> bytes:
-    return b"".join(stamped(build_marker(producer, 0, commit=commit, coordinator_epoch=0, timestamp=1000), offset, 0))
+    return b"".join(
+        stamped(build_txn_marker_batch(producer, 0, commit=commit, coordinator_epoch=0, timestamp=1000), offset, 0)
+    )
 
 
 # Producer 1 aborts. Producer 2 commits, six segments later. The commit of producer 3 stays in the active segment.
@@ -159,7 +161,7 @@ def committed(bootstrap: str, topic: str) -> list[int]:
 def test_a_restore_resumes_inside_a_chunk_and_overwrites_nothing(
     restoring: Callable[..., str], target: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real = restore.send_copy
+    real = restore.send_copy_request
 
     async def one_batch(cluster: Any, tp: Any, data: bytes, reached: int, start: int, end: int) -> Any:
         if reached:
@@ -167,9 +169,9 @@ def test_a_restore_resumes_inside_a_chunk_and_overwrites_nothing(
             raise CliError("interrupted")
         return await real(cluster, tp, data, reached, start, end)
 
-    monkeypatch.setattr(restore, "send_copy", one_batch)
+    monkeypatch.setattr(restore, "send_copy_request", one_batch)
     assert "the same command resumes" in restoring("orders=resumed", code=1)
-    monkeypatch.setattr(restore, "send_copy", real)
+    monkeypatch.setattr(restore, "send_copy_request", real)
     assert "an unfinished restore" in restoring("plain=resumed", code=1)
     assert "an unfinished restore" in restoring("orders=resumed", "-c", "remote.storage.enable=false", code=1)
     # The long transaction exceeds the backlog, and must not make the restore wait for ever.
@@ -211,10 +213,10 @@ def test_the_originals_retention_is_not_taken_for_damage(
     restoring: Callable[..., str], store: Path, target: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     [path], real = store.glob("*/plain=*/*/0/manifest"), restore.wait_for_mirror_mark
-    whole = objects.decode(path.read_bytes(), Manifest, "")
+    whole = objects.decode_object(path.read_bytes(), Manifest, "")
 
     def expire(*arguments: Any) -> Any:
-        path.write_bytes(objects.encode(replace(whole, spans=whole.spans[4:], log_start=27)))
+        path.write_bytes(objects.encode_object(replace(whole, spans=whole.spans[4:], log_start=27)))
         path.with_name(whole.spans[1].ref.name).unlink(missing_ok=True)
         return real(*arguments)
 
@@ -228,12 +230,12 @@ def test_what_was_set_aside_is_listed_and_restored_by_its_id(
     restoring: Callable[..., str], store: Path, target: Broker
 ) -> None:
     [path] = store.glob("*/plain=*/*/0/manifest")
-    whole = objects.decode(path.read_bytes(), Manifest, "")
-    data = objects.encode(replace(whole, spans=whole.spans[-1:], log_start=30))
+    whole = objects.decode_object(path.read_bytes(), Manifest, "")
+    data = objects.encode_object(replace(whole, spans=whole.spans[-1:], log_start=30))
     ref = objects.Ref.from_data(f"{names.Stem(30, 36, 0, 9, 1)}{names.ASIDE}", data)
     path.with_name(ref.name).write_bytes(data)
-    aside = SetAside(30, 36, whole.spans[-1].size, whole.writer_rank, ref)
-    path.write_bytes(objects.encode(replace(whole, spans=whole.spans[:-1], set_aside=[aside])))
+    aside = SetAside(30, 36, whole.spans[-1].size, whole.generation_and_epoch, ref)
+    path.write_bytes(objects.encode_object(replace(whole, spans=whole.spans[:-1], set_aside=[aside])))
     [chosen] = [row["id"] for row in listed(store) if row["state"] == "set aside"]
     restoring("plain=aside", "--id", chosen)
     assert records(target.bootstrap, "aside") == list(map(record, range(30, 36))) and not listed(store, "--other")
@@ -269,6 +271,6 @@ def test_only_an_abort_without_its_marker_gets_a_warning(capsys: pytest.CaptureF
     data = pair(0, 1) + pair(2, 2) + marker(5, 2, commit=False) + pair(6, 3)
     chunk = Chunk(0, 8, 0, objects.Ref.from_data("chunk", data))
     index = Index([chunk], [Ended(1, 0, 4, 2), Ended(2, 2, 5, 6), Ended(3, 6, 8, 9)], b"")
-    restore.warn_of_lost_aborts(TopicPartition("orders", 0), index, chunk, data)
+    restore.warn_of_lost_abort_markers(TopicPartition("orders", 0), index, chunk, data)
     (warning,) = capsys.readouterr().err.splitlines()
     assert "marker at offset 4: the aborted records of producer 1 from offset 0 on" in warning

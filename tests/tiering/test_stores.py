@@ -22,8 +22,8 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.runtime.object_store import open_store
-from logeion.actors.settings.loading import load
+from logeion.actors.runtime.object_store import create_object_store
+from logeion.actors.settings.loading import load_config
 from logeion.actors.settings.tiering import TieringSection
 from logeion.actors.tree import command
 from logeion.certificates import LOOPBACK, Authority
@@ -56,7 +56,7 @@ class Mock(ThreadingHTTPServer):
         return self.tls.wrap_socket(sock, server_side=True) if self.tls else sock, address
 
     def store(self, **settings: Any) -> ObjectStore:
-        return open_store(TieringSection(**{"url": "s3://bucket", "endpoint": self.endpoint} | settings))
+        return create_object_store(TieringSection(**{"url": "s3://bucket", "endpoint": self.endpoint} | settings))
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -94,7 +94,7 @@ def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Minio]:
 @pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.second_tier)])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> ObjectStore:
     if request.param == "directory":
-        return open_store(TieringSection(url=f"file://{tmp_path}"))
+        return create_object_store(TieringSection(url=f"file://{tmp_path}"))
     server = request.getfixturevalue("minio")
     return server.store(url=f"{server.url}/{uuid.uuid4().hex}/")
 
@@ -360,7 +360,7 @@ async def test_a_bad_file_of_keys_is_named_but_not_quoted(mock: Mock, keys: str)
 def test_a_bad_address_is_refused_but_not_quoted(setting: str) -> None:
     key, _, value = setting.partition("=")
     with pytest.raises(ConfigError, match=f"tiering.{key}: write") as refusal:
-        load(flags={f"tiering.{key}": value})
+        load_config(flags={f"tiering.{key}": value})
     assert "dummy" not in str(refusal.value)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import logeion
-from logeion.cli.kit.common import run_client
+from logeion.cli.kit.common import run_with_cluster_client
 from logeion.cli.lifecycle.rolling import _why_unsafe_to_stop
 from tests.harness.polling import until
 from tests.harness.served import served
@@ -53,7 +53,11 @@ def test_an_old_topic_is_tiered_after_a_rolling_upgrade_and_keeps_its_start_when
         restart(2, section, "")
         shows("start", 0)
         assert "node 2 has no store" in cluster.ask("cluster", "health", code=10)
-        until(lambda: not run_client(cluster.bootstrap, 30, _why_unsafe_to_stop), 60, "a rolling restart may begin")
+        until(
+            lambda: not run_with_cluster_client(cluster.bootstrap, 30, _why_unsafe_to_stop),
+            60,
+            "a rolling restart may begin",
+        )
 
         off = ("--set=remote.storage.enable=false", "--set=remote.log.delete.on.disable=true")
         cluster.ask("topic", "config", "t", *off)

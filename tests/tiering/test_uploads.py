@@ -74,18 +74,21 @@ def test_no_flipped_bit_of_a_manifest_goes_unnoticed(rig: Rig, leader: Host) -> 
     data = rig.bucket.objects[MANIFEST]
     for bit in range(8 * len(data)):
         with pytest.raises(StoreError, match=r"is damaged|has object format"):
-            objects.decode((int.from_bytes(data) ^ 1 << bit).to_bytes(len(data)), Manifest, MANIFEST)
+            objects.decode_object((int.from_bytes(data) ^ 1 << bit).to_bytes(len(data)), Manifest, MANIFEST)
 
 
 def test_the_longest_topic_name_and_any_cluster_id_make_a_valid_key() -> None:
-    assert stores.check_key(names.partition_prefix("../ä", "t" * 249, TOPIC_ID, "a", 0) + "manifest").count("/") == 4
+    assert (
+        stores.validate_object_key(names.partition_prefix("../ä", "t" * 249, TOPIC_ID, "a", 0) + "manifest").count("/")
+        == 4
+    )
 
 
 def test_an_upload_may_begin_inside_a_batch_that_is_larger_than_a_chunk(rig: Rig, leader: Host) -> None:
     append(leader.log, b"gone")
     append(leader.log, b"x" * 300, b"y")
     settle(leader.log)
-    leader.log.delete_before(2)
+    leader.log.delete_records_before(2)
     rig.run()
     assert rig.records() == {2: b"y"}
 
@@ -97,7 +100,7 @@ def test_each_segment_has_its_aborted_transactions_although_the_local_index_is_w
         write(log, 8)
         settle(log)
     rig.run()
-    assert rig.manifest.remote_end == 0
+    assert rig.manifest.remote_end_offset == 0
     end(log, 8, commit=True)
     write(log, 8)
     end(log, 8, commit=False)
@@ -118,15 +121,15 @@ def test_each_segment_has_its_aborted_transactions_although_the_local_index_is_w
 def test_a_log_that_was_compacted_is_uploaded_with_its_gaps(rig: Rig) -> None:
     host = Host(rig, tier_id="").become("leader")
     log, config = host.log, host.log.config
-    log.configure(replace(config, compact=True, segment_bytes=220))
+    log.update_config(replace(config, compact=True, segment_bytes=220))
     for key in b"axxxxxxbx":
         write(log, -1, bytes([key]))
     settle(log)
     compact(log, NOW)
-    log.configure(config)
+    log.update_config(config)
     log.set_tier_id("a")
     rig.run()
-    assert (rig.records(), rig.manifest.remote_end) == (records_of(log), 9)
+    assert (rig.records(), rig.manifest.remote_end_offset) == (records_of(log), 9)
     assert list(rig.records()) == [0, 7, 8]
 
 
@@ -140,8 +143,8 @@ def test_a_lost_abort_marker_stops_the_upload_until_gaps_are_allowed(rig: Rig, l
     settle(leader.log)
     flip(leader, 1, position)
     rig.run()
-    assert (rig.manifest.remote_end, leader.to_node[0].offset) == (0, 1)
-    gaps.allow_below(leader.log.store, 2, 2)
+    assert (rig.manifest.remote_end_offset, leader.to_node[0].offset) == (0, 1)
+    gaps.allow_gaps_below(leader.log.store, 2, 2)
     rig.run()
     assert aborts(rig) == [[(7, 0, 1)]]
 
@@ -150,7 +153,7 @@ def test_a_lost_abort_marker_stops_the_upload_until_gaps_are_allowed(rig: Rig, l
 @pytest.mark.parametrize("position", [7, 9, 15, 16, 70], ids=["offset", "length", "epoch", "magic", "record"])
 def test_a_damaged_segment_is_uploaded_only_after_its_repair(rig: Rig, leader: Host, position: int) -> None:
     written = leader.write(2, 12)
-    position += leader.log.position_of(22)[1]
+    position += leader.log.segment_and_position_of(22)[1]
     flip(leader, 12, position)
     rig.run()
     assert "12.log is damaged" in leader.status.error
@@ -191,11 +194,11 @@ def test_a_new_leader_goes_on_inside_its_segment_and_fences_the_old_one(rig: Rig
     rig.configure("remote.log.copy.disable", "true")
     written |= leader.write(1)
     second = Host(rig).copy(leader, 5, 12).become("leader")
-    leader.log.delete_before(3)
+    leader.log.delete_records_before(3)
     rig.run()
     rig.configure("remote.log.copy.disable", "false")
     written |= second.write(1)
-    leader.log.delete_before(12)
+    leader.log.delete_records_before(12)
     rig.run(300)
     assert (rig.records(), second.log.start_offset) == (part(written, 3), 3)
     assert (rig.manifest.epochs, rig.manifest.set_aside) == ([(1, 3), (2, 12)], [])
@@ -218,7 +221,7 @@ def test_what_an_unclean_leader_lacks_is_set_aside_until_an_operator_deletes_it(
     new = second.write(6)
     rig.run()
     assert rig.records() == part(old, 0, 10) | new
-    second.log.delete_before(30)
+    second.log.delete_records_before(30)
     rig.run(300)
     (aside,) = rig.manifest.set_aside
     assert rig.records(rig.loop.run_until_complete(rig.remote.read_set_aside_manifest(aside))) == part(old, 8)
@@ -251,7 +254,7 @@ def test_records_that_are_written_after_a_reset_of_all_disks_replace_those_with_
     old |= leader.become("leader").write(6)
     first = Host(rig).copy(leader.become(""), 7, 11, 15, 19, 27)
     rig.epoch = 1
-    first.become("leader").log.delete_before(trimmed)
+    first.become("leader").log.delete_records_before(trimmed)
     rig.run()
     first.become("")
     rig.epoch = 1
@@ -276,7 +279,7 @@ def test_records_that_are_written_after_a_reset_of_all_disks_replace_those_with_
 def test_a_damaged_local_batch_sets_nothing_aside(rig: Rig, leader: Host, offset: int, position: int) -> None:
     written = leader.write(2)
     rig.run()
-    flip(leader, 4, leader.log.position_of(offset)[1] + position)
+    flip(leader, 4, leader.log.segment_and_position_of(offset)[1] + position)
     leader.become("leader")
     rig.run()
     assert (rig.records(), rig.manifest.epoch, rig.manifest.set_aside) == (written, 2, [])
@@ -285,7 +288,7 @@ def test_a_damaged_local_batch_sets_nothing_aside(rig: Rig, leader: Host, offset
 def test_new_records_below_the_old_log_start_are_not_deleted(rig: Rig, leader: Host) -> None:
     leader.write(5)
     second = Host(rig).copy(leader, 4)
-    leader.log.delete_before(12)
+    leader.log.delete_records_before(12)
     rig.run()
     leader.become("")
     new = second.become("leader").write(5)
@@ -306,7 +309,7 @@ def test_after_unclean_elections_and_failed_requests_the_bucket_has_the_leaders_
         rig.bucket.fault = lambda *_: chance.random() < 0.15 and chance.choice(["refuse", "lose"])
         rig.run(chance.choice([1, 150]))
         if chance.random() < 0.15:
-            deleted = max(deleted, host.log.delete_before(chance.randint(0, host.log.end_offset)))
+            deleted = max(deleted, host.log.delete_records_before(chance.randint(0, host.log.end_offset)))
         rig.bucket.fault = lambda *_: None
         rig.run()
         assert (rig.records(), host.status.error) == (part(written[host], host.log.start_offset), "")
@@ -337,13 +340,13 @@ def test_a_manifest_without_the_deleted_records_is_an_error_and_nothing_changes(
     if fate == "damaged":
         rig.bucket.objects[MANIFEST] = good
     else:
-        written = part(written, leader.log.delete_before(8))
+        written = part(written, leader.log.delete_records_before(8))
     rig.run()
     assert (rig.records(), rig.unnamed_chunks()) == (written, set())
 
 
 def test_a_node_that_is_cut_off_creates_no_manifest(rig: Rig, leader: Host) -> None:
-    leader.cluster.confirmation.catch_up.return_value = False
+    leader.cluster.confirmation.catch_up_metadata.return_value = False
     leader.write(1)
     rig.run()
     assert rig.bucket.objects == {}
@@ -364,7 +367,7 @@ def test_retention_by_time_stops_at_a_young_segment_inside_a_page(rig: Rig, lead
     rig.run()
     assert (rig.records(), rig.unnamed_chunks()) == (part(written, 20), set())
     rig.run()
-    assert (list(rig.bucket.objects), rig.manifest.remote_end) == ([MANIFEST], 48)
+    assert (list(rig.bucket.objects), rig.manifest.remote_end_offset) == ([MANIFEST], 48)
 
 
 def test_the_log_start_moves_without_the_store_and_the_objects_follow_later(rig: Rig, leader: Host) -> None:
@@ -507,7 +510,7 @@ def test_an_older_generation_removes_nothing(rig: Rig, leader: Host) -> None:
 def test_a_leader_that_has_missed_a_removal_uploads_nothing_more(rig: Rig, leader: Host) -> None:
     leader.write(1)
     rig.run()
-    leader.cluster.confirmation.catch_up.return_value = False
+    leader.cluster.confirmation.catch_up_metadata.return_value = False
     rig.loop.run_until_complete(delete_tier_objects(Host(rig).context, PREFIX.removesuffix("0/")))
     leader.write(1)
     rig.run(300)
@@ -533,7 +536,7 @@ def test_local_retention_goes_on_in_an_outage_but_not_after_the_loss_of_the_mani
     rig.run()
     assert (leader.free_disk(), follower.free_disk()) == (kept_from, kept_from)
     if fate == "emptied":
-        leader.log.delete_before(4)
+        leader.log.delete_records_before(4)
         rig.run()
         assert (rig.records(), leader.free_disk(), follower.free_disk()) == (part(written, 4), 16, 12)
 

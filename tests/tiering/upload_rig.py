@@ -27,7 +27,7 @@ from logeion.tiering import names, objects
 from logeion.tiering.chunks import Index
 from logeion.tiering.manifest import Manifest
 from logeion.tiering.remote_log import RemoteLog
-from logeion.tiering.stores import ConflictError, Listed, MissingObjectError, Stored, StoreError, check_key
+from logeion.tiering.stores import ConflictError, Listed, MissingObjectError, Stored, StoreError, validate_object_key
 from logeion.wire.batch import iter_headers
 from logeion.wire.records import decode_batch_records
 from tests.log.disk import MemoryDisk
@@ -86,7 +86,7 @@ class Bucket:
         return Stored(self.objects[key], self._version(key))
 
     async def put(self, key: str, data: bytes) -> None:
-        fault = self._begin("put", check_key(key))
+        fault = self._begin("put", validate_object_key(key))
         self.objects[key], self._times[key] = data[::-1] if fault == "damage" else data, self._now_ms()
         if fault == "lose":
             raise StoreError("no answer")
@@ -148,7 +148,7 @@ class Rig:
 
     @property
     def manifest(self) -> Manifest:
-        return objects.decode(self.bucket.objects[MANIFEST], Manifest, MANIFEST)
+        return objects.decode_object(self.bucket.objects[MANIFEST], Manifest, MANIFEST)
 
     def indexes(self, manifest: Manifest | None = None) -> list[Index]:
         manifest, remote, wait = manifest or self.manifest, RemoteLog(self.bucket, PREFIX), self.loop.run_until_complete
@@ -163,7 +163,7 @@ class Rig:
         """The values that the bucket has, by offset."""
         manifest, found = manifest or self.manifest, {}
         for chunk in (chunk for index in self.indexes(manifest) for chunk in index.chunks):
-            data = memoryview(self.loop.run_until_complete(self.remote.read(chunk.ref)))
+            data = memoryview(self.loop.run_until_complete(self.remote.read_verified_object(chunk.ref)))
             for at, header in iter_headers(data):
                 for record in decode_batch_records(data[at : at + header.size], header, max_bytes=1 << 20):
                     assert record.offset not in found
@@ -191,7 +191,7 @@ class Host:
         )
         config = replace(Config(), cluster=replace(Config().cluster, generation=generation))
         self.cluster = ClusterView(len(rig.hosts), config, DIRECTORY, rig.loop, system)
-        self.cluster.image, self.cluster.confirmation.catch_up = rig.image, mock.AsyncMock(return_value=True)
+        self.cluster.image, self.cluster.confirmation.catch_up_metadata = rig.image, mock.AsyncMock(return_value=True)
         self.to_node: list[m.Message] = []
         self.context = Context(self.cluster, rig.bucket, self.to_node.append)
         self.partitions = Partitions(self.context)
@@ -216,7 +216,7 @@ class Host:
         written = {}
         for _ in range(segments):
             for offset in range(self.log.end_offset, self.log.end_offset + records):
-                written[offset] = b"%03d in epoch %d" % (offset, self.log.epoch)
+                written[offset] = b"%03d in epoch %d" % (offset, self.log.leader_epoch)
                 append(self.log, written[offset], **options)
             settle(self.log)
         return written
@@ -233,7 +233,7 @@ class Host:
     def free_disk(self) -> int:
         """Delete what is permitted; returns the local start."""
         self.log.apply_retention(NOW)
-        return self.log.local_start
+        return self.log.local_start_offset
 
     @property
     def status(self) -> m.TierStatus:
@@ -241,7 +241,7 @@ class Host:
 
     def report(self) -> None:
         log = self.log
-        first = max(self.told.remote_end if self.told else 0, log.local_start)
+        first = max(self.told.remote_end if self.told else 0, log.local_start_offset)
         closed = [m.ClosedSegment(base, end, log.segments[base].size) for base, end in pairwise(log.segments)]
         closed = [segment for segment in closed if segment.end > first]
         local = m.LocalTier(
@@ -251,9 +251,9 @@ class Host:
             directory=str(DIRECTORY),
             leads=self.role == "leader",
             epoch=self.epoch,
-            epochs=list(log.epochs.entries),
+            epochs=list(log.leader_epoch_cache.entries),
             log_start=log.start_offset,
-            local_start=log.local_start,
+            local_start=log.local_start_offset,
             last_stable=log.last_stable_offset,
             end=log.end_offset,
             size=log.size,
@@ -271,7 +271,7 @@ class Host:
         self.told = message
         self.log.tier.allow_local_delete_below(message.remote_end)
         if self.role == "leader":
-            self.log.delete_before(message.log_start)
+            self.log.delete_records_before(message.log_start)
         self.rig.loop.call_later(0.1, self.report)
 
     def reply(self, request: int, message: m.Message) -> None:

@@ -37,10 +37,10 @@ from logeion.wire.batch import (
     HEADER_SIZE,
     Bytes,
     check_produced,
+    copy_with_append_time,
     looks_transactional,
     pack_batch,
     read_header,
-    restamp_time,
     stamped,
 )
 from logeion.wire.codec import (
@@ -189,9 +189,9 @@ def _batch(raw: bytes) -> Any:
 def _admitted(batch: Bytes) -> Any:
     """What a leader does with a batch whose records it must check."""
     header, body = check_produced(batch, BATCH_LIMIT), memoryview(batch)[HEADER_SIZE:]
-    if header.codec:
-        body = decompress(header.codec, body, BATCH_LIMIT)
-    return list(iter_record_pages(body, header)), stamped(restamp_time(batch, 1), 2**63 - 1, 0)
+    if header.compression_codec:
+        body = decompress(header.compression_codec, body, BATCH_LIMIT)
+    return list(iter_record_pages(body, header)), stamped(copy_with_append_time(batch, 1), 2**63 - 1, 0)
 
 
 def run_block(seed: int, block: int) -> tuple[Counter[str], float]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from logeion.wire import apis, quick_fetch
-from logeion.wire.quick_fetch import Fetched, FetchedPartition, FetchedTopic, read_fetch
-from logeion.wire.quick_produce import Produce, ProducedBatch, ProducedTopic, read_produce
+from logeion.wire.quick_fetch import Fetched, FetchedPartition, FetchedTopic, try_decode_fetch_request
+from logeion.wire.quick_produce import Produce, ProducedBatch, ProducedTopic, try_decode_produce_request
 
 PRODUCE, FETCH = 0, 1
-READERS = {PRODUCE: read_produce, FETCH: read_fetch}
+READERS = {PRODUCE: try_decode_produce_request, FETCH: try_decode_fetch_request}
 
 
 def quick_response(response: apis.ProduceResponse | apis.FetchResponse, version: int) -> Produce | Fetched:

@@ -7,7 +7,7 @@ from typing import Any
 
 from logeion.wire.apis import APIS, ZERO_UUID, Struct
 from logeion.wire.codec import RequestHeader, encode_request, encode_response
-from logeion.wire.plan import Field, fields_of
+from logeion.wire.plan import Field, wire_fields_for_version
 
 KINDS = ("request", "response")
 
@@ -35,17 +35,21 @@ def message_class(slot: tuple[int, int, str]) -> type[Struct]:
 
 def random_message(struct: type[Struct], version: int, rng: Random, depth: int = 0) -> Struct:
     """Any message that this version can carry: fields it lacks keep their default."""
-    return struct(**{f.name: _random(f, version, rng, depth) for f in fields_of(struct, version) if f.present})
+    return struct(
+        **{f.name: _random(f, version, rng, depth) for f in wire_fields_for_version(struct, version) if f.present}
+    )
 
 
 def full_message(struct: type[Struct], version: int) -> Struct:
     """Two elements in each array, nothing null, every tagged field away from its default."""
-    return struct(**{f.name: _full(f, version) for f in fields_of(struct, version) if f.present})
+    return struct(**{f.name: _full(f, version) for f in wire_fields_for_version(struct, version) if f.present})
 
 
 def bare_message(struct: type[Struct], version: int) -> Struct:
     """Null wherever that is allowed, empty elsewhere, no tagged field."""
-    return struct(**{f.name: _bare(f, version) for f in fields_of(struct, version) if f.present and f.tag is None})
+    return struct(
+        **{f.name: _bare(f, version) for f in wire_fields_for_version(struct, version) if f.present and f.tag is None}
+    )
 
 
 def frame(slot: tuple[int, int, str], message: Struct, correlation_id: int = 7) -> bytes:

@@ -27,10 +27,10 @@ from logeion.wire.batch import (
     HEADER_SIZE,
     BatchHeader,
     check_produced,
+    copy_with_append_time,
     iter_headers,
     pack_batch,
     read_header,
-    restamp_time,
     stamped,
     verify_crc,
 )
@@ -115,7 +115,12 @@ def test_we_read_the_batches_of_aiokafka_and_kafka_python(codec: int) -> None:
             builder.append(record.offset, record.timestamp, record.key, record.value, record.headers)
         batch = bytes(builder.build())
         header = check_produced(memoryview(batch), LIMIT)
-        assert (header.producer_id, header.producer_epoch, header.base_sequence, header.codec) == (7, 2, 4, codec)
+        assert (header.producer_id, header.producer_epoch, header.base_sequence, header.compression_codec) == (
+            7,
+            2,
+            4,
+            codec,
+        )
         assert header.last_sequence == 7
         assert read_records(batch, max_bytes=LIMIT) == RECORDS
 
@@ -178,12 +183,12 @@ def test_stamping_changes_sixteen_bytes_and_keeps_the_crc() -> None:
 
 
 def test_log_append_time_is_every_records_time() -> None:
-    batch = bytes(restamp_time(build_batch(RECORDS), 123_456))
+    batch = bytes(copy_with_append_time(build_batch(RECORDS), 123_456))
     header = read_header(batch)
     verify_crc(batch, header)
-    assert header.log_append_time and header.max_timestamp == 123_456
+    assert header.has_log_append_time and header.max_timestamp == 123_456
     assert {record.timestamp for record in read_records(batch, max_bytes=LIMIT)} == {123_456}
-    assert not read_header(restamp_time(batch, None)).log_append_time
+    assert not read_header(copy_with_append_time(batch, None)).has_log_append_time
     assert batch[HEADER_SIZE:] == build_batch(RECORDS, append_time_ms=123_456)[HEADER_SIZE:]
 
 

@@ -96,7 +96,7 @@ def test_responses_have_exactly_these_bytes() -> None:
 def test_an_unknown_version_of_api_versions_is_answered_in_version_zero() -> None:
     asked = codec.parse_header(bytes.fromhex("0012 0063 00000007 ffff 00"))
     assert (asked.api_version, asked.correlation_id) == (99, 7)
-    raw = joined(codec.unsupported_api_versions(asked.correlation_id))
+    raw = joined(codec.encode_api_versions_error(asked.correlation_id))
     assert raw == bytes.fromhex("00000010 00000007 0023 00000001 0012 0000 0004")
     with pytest.raises(errors.UnknownVersionError):
         codec.decode_request(asked, b"")

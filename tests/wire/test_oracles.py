@@ -27,7 +27,7 @@ from kio.static.constants import EntityType
 from logeion.wire.apis import APIS, OWN_KEYS_FROM, ZERO_UUID, ApiVersionsResponse, Struct
 from logeion.wire.codec import RequestHeader, decode_request, decode_response, parse_header
 from logeion.wire.fields import OWN_TAG
-from logeion.wire.plan import Field, fields_of
+from logeion.wire.plan import Field, wire_fields_for_version
 
 from .samples import SLOTS, bare_message, frame, full_message, message_class, random_message, slot_id
 
@@ -79,7 +79,7 @@ def drop_own_fields(value: Any, version: int) -> None:
         for item in value:
             drop_own_fields(item, version)
     elif isinstance(value, Struct):
-        for field in fields_of(type(value), version):
+        for field in wire_fields_for_version(type(value), version):
             if is_own(field):
                 setattr(value, field.name, field.default)
             drop_own_fields(getattr(value, field.name), version)
@@ -88,7 +88,7 @@ def drop_own_fields(value: Any, version: int) -> None:
 def same(ours: Any, theirs: Any, version: int, path: str) -> None:
     """Asserts that two libraries' values mean the same, whatever types they chose."""
     if isinstance(ours, Struct):
-        for field in fields_of(type(ours), version):
+        for field in wire_fields_for_version(type(ours), version):
             if not field.present or is_own(field):
                 continue
             value = getattr(ours, field.name)

@@ -21,7 +21,7 @@ def start_pre_vote(voter: Voter, now: float, out: Effects) -> None:
     if voter.wins_election({voter.me}, voter.own_blank_vote()):
         start_election(voter, now, out)
         return
-    retry_at = now + voter.retry_timeout() + voter.timeout_slack_s(now)
+    retry_at = now + voter.vote_retry_timeout() + voter.timeout_slack_s(now)
     voter.role = PreCandidate(
         {voter.me}, voter.own_blank_vote(), retry_at, is_first_round=isinstance(voter.role, Follower)
     )
@@ -78,7 +78,7 @@ def may_be_candidate(voter: Voter) -> bool:
     if voter.awaits_log:
         return False
     log = voter.log
-    return voter.me in log.voters or (voter.committed < log.voters_end and voter.me in log.previous_voters)
+    return voter.me in log.voters or (voter.committed < log.voters_entry_end_offset and voter.me in log.previous_voters)
 
 
 def start_election(voter: Voter, now: float, out: Effects, *, transfer: bool = False) -> None:
@@ -142,7 +142,7 @@ def is_candidate_up_to_date(voter: Voter, message: AskVote) -> bool:
     5.4.1). An empty log is too old once the cluster is founded."""
     if voter.is_cluster_founded and message.end == 0:
         return False
-    return (message.last_term, message.end) >= (voter.log.last_term, voter.log.end)
+    return (message.last_term, message.end) >= (voter.log.last_term, voter.log.end_offset)
 
 
 def on_vote_response(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> None:
@@ -156,13 +156,17 @@ def on_vote_response(voter: Voter, message: VoteAnswered, now: float, out: Effec
     if not message.granted:
         return
     if isinstance(role, PreCandidate) and message.pre and message.asked == voter.term + 1:
-        if _count_vote(voter, role, message, out) and _is_majority_enough(voter, role, now) and not role.withdrawn:
+        if (
+            _count_vote_and_check_win(voter, role, message, out)
+            and _is_majority_enough(voter, role, now)
+            and not role.withdrawn
+        ):
             start_election(voter, now, out)
     elif (
         isinstance(role, Candidate)
         and not message.pre
         and message.asked == voter.term
-        and _count_vote(voter, role, message, out)
+        and _count_vote_and_check_win(voter, role, message, out)
     ):
         leader.become_leader(voter, now, out)
 
@@ -175,15 +179,17 @@ def _is_majority_enough(voter: Voter, role: PreCandidate, now: float) -> bool:
     """
     if voter.gather_until is None:
         settings = voter.settings
-        voter.gather_until = now + (settings.gather_s if voter.log.end else settings.founding_s)
+        voter.gather_until = now + (settings.gather_s if voter.log.end_offset else settings.founding_s)
     return now >= voter.gather_until or role.granted.issuperset(voter.log.voters)
 
 
-def _count_vote(voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered, out: Effects) -> bool:
+def _count_vote_and_check_win(
+    voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered, out: Effects
+) -> bool:
     """Count this vote. Returns whether it wins the election."""
     log = voter.log
     half_are_blank = bool(voter.peers) and len(log.voters) <= 2 * len({message.voter, *role.blank} - {voter.me})
-    if message.blank and log.end and not _past_and_present_voters(log).issuperset(message.voters):
+    if message.blank and log.end_offset and not _past_and_present_voters(log).issuperset(message.voters):
         role.lacks_voter = True
     if message.blank and half_are_blank and role.lacks_voter:
         # A blank voter knows a voter that our log never had. Half of our voters are enough to remove us, and to
@@ -205,7 +211,7 @@ def _request_former_voter_votes(
 ) -> None:
     """Also ask a voter whose removal may be uncommitted. It may have committed entries together with the lost disk."""
     log = voter.log
-    if voter.committed < log.voters_end and not role.witnesses:
+    if voter.committed < log.voters_entry_end_offset and not role.witnesses:
         role.witnesses = set(log.previous_voters) - set(log.voters)
         _request_votes(voter, role.witnesses, answer.asked, out, pre=answer.pre)
 
@@ -213,13 +219,17 @@ def _request_former_voter_votes(
 def _past_and_present_voters(log: RaftLog) -> set[VoterId]:
     """All present and former voters, as far as this voter's log names them."""
     found = {*log.voters, *log.previous_voters, *log.snapshot.voters}
-    return found.union(*(entry.voters for entry in log.read(log.start, log.end) if entry.voters is not None))
+    return found.union(
+        *(entry.voters for entry in log.read_entries(log.start_offset, log.end_offset) if entry.voters is not None)
+    )
 
 
 def _request_votes(
     voter: Voter, peers: set[VoterId], term: int, out: Effects, *, pre: bool = False, transfer: bool = False
 ) -> None:
     log = voter.log
-    question = AskVote(term=term, voter=voter.me, pre=pre, transfer=transfer, end=log.end, last_term=log.last_term)
+    question = AskVote(
+        term=term, voter=voter.me, pre=pre, transfer=transfer, end=log.end_offset, last_term=log.last_term
+    )
     for peer in sorted(peers - {voter.me}):
         queue_message(out.after, peer, question)

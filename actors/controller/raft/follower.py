@@ -20,12 +20,12 @@ def on_append_entries(voter: Voter, message: AppendEntries, now: float, out: Eff
         _clear_blank_state(voter, message.voter)
     log = voter.log
     prev_end, prev_term, entries = message.prev_end, message.prev_term, message.entries
-    if prev_end < log.start:
+    if prev_end < log.start_offset:
         # Compacted entries are committed, so the leader has the same ones.
-        entries = [entry for entry in entries if entry.end > log.start]
-        prev_end, prev_term = log.start, log.term_at(log.start) or 0
+        entries = [entry for entry in entries if entry.end > log.start_offset]
+        prev_end, prev_term = log.start_offset, log.term_at(log.start_offset) or 0
     if log.term_at(prev_end) != prev_term:
-        hint = log.last_entry_at_most(prev_end, prev_term) or (log.start, log.term_at(log.start) or 0)
+        hint = log.last_entry_at_most(prev_end, prev_term) or (log.start_offset, log.term_at(log.start_offset) or 0)
         refused = EntriesAppended(
             term=voter.term,
             voter=voter.me,
@@ -38,7 +38,7 @@ def on_append_entries(voter: Voter, message: AppendEntries, now: float, out: Eff
         return
     match = entries[-1].end if entries else prev_end
     append_missing_entries(voter, entries, out)
-    voter.commit(min(message.committed, match), out)
+    voter.commit_up_to(min(message.committed, match), out)
     complete = match >= message.committed and log.term_at(message.committed) == message.term
     if voter.blank and message.sure and complete:
         # Everything that the leader knows to be committed has arrived, and the leader surely leads. What this step
@@ -66,7 +66,7 @@ def append_missing_entries(voter: Voter, entries: list[Entry], out: Effects) -> 
     for at, entry in enumerate(entries):
         if log.term_at(entry.end) == entry.term:
             continue
-        if entry.offset < log.end:
+        if entry.offset < log.end_offset:
             truncate_log(voter, entry.offset, out)
         log.append(entries[at:])
         out.writes.append(AppendLog(entries[at:]))
@@ -113,7 +113,7 @@ def on_install_snapshot(voter: Voter, message: InstallSnapshot, now: float, out:
     snapshot = Snapshot(message.end, message.last_term, message.voters, bytes(incoming.data))
     kept = voter.log.install_snapshot(snapshot, snapshot.end)
     voter.committed = snapshot.end
-    out.writes.append(SaveSnapshot(snapshot, start=voter.log.start, reset=not kept))
+    out.writes.append(SaveSnapshot(snapshot, start=voter.log.start_offset, reset=not kept))
     out.committed.append(snapshot)
     done = EntriesAppended(term=voter.term, voter=voter.me, sent=message.sent, match=snapshot.end, blank=voter.blank)
     queue_message(out.after, message.voter, done)

@@ -22,29 +22,29 @@ from .state import Voter
 def become_leader(voter: Voter, now: float, out: Effects) -> None:
     """Begin to lead, with an entry of the new term: earlier entries can be committed only with it (paper 5.4.2)."""
     log = voter.log
-    leader = Leader(began=now, term_end=log.end + 1, beat_at=now + voter.settings.heartbeat_s)
+    leader = Leader(began=now, term_end=log.end_offset + 1, beat_at=now + voter.settings.heartbeat_s)
     won = voter.role
     leader.founding = isinstance(won, Candidate) and not voter.is_majority(won.granted - won.blank)
-    leader.progress = {peer: PeerProgress(next=log.end) for peer in voter.peers}
+    leader.progress = {peer: PeerProgress(next=log.end_offset) for peer in voter.peers}
     voter.role = leader
-    _append_entries(voter, [Entry(log.end, voter.term)], out)
+    _append_entries(voter, [Entry(log.end_offset, voter.term)], out)
     # The leader's vote for itself may be written only in this step. Entries must not be sent before that.
     _replicate_to_all(voter, leader, now, out.after)
     advance_commit_index(voter, leader, now, out)
 
 
-def propose(voter: Voter, leader: Leader, proposals: list[Proposal], now: float, out: Effects) -> None:
+def append_proposals(voter: Voter, leader: Leader, proposals: list[Proposal], now: float, out: Effects) -> None:
     """Append all proposals in one write. The entries are sent while the leader's disk still writes them.
 
     Raises ``ThrottlingQuotaExceededError`` if too many entries wait for a majority.
     """
     log = voter.log
     if len(log.entries) + len(proposals) > voter.settings.undecided_max:
-        undecided = len(log.read(voter.committed, log.end))
+        undecided = len(log.read_entries(voter.committed, log.end_offset))
         if undecided + len(proposals) > voter.settings.undecided_max:
             raise errors.ThrottlingQuotaExceededError(f"{undecided} metadata proposals wait for a majority of voters")
     entries = []
-    end = log.end
+    end = log.end_offset
     for proposal in proposals:
         entries.append(Entry(end, voter.term, proposal.count, proposal.data))
         end += proposal.count
@@ -75,7 +75,7 @@ def on_append_response(voter: Voter, leader: Leader, message: EntriesAppended, n
                 # The disk was lost again, so a proof that we lead must be newer than this second loss.
                 progress.blank_since = now
         common = voter.log.last_entry_at_most(message.hint_end, message.hint_term)
-        # ``None``: the common entry is compacted. A ``next`` before the log's start makes ``replicate`` send the
+        # ``None``: the common entry is compacted. A ``next`` before the log's start makes ``replicate_to_peer`` send the
         # snapshot.
         progress.next = max(progress.match, common[0] if common is not None else -1)
     _replicate_if_behind(voter, message.voter, now, out)
@@ -108,7 +108,7 @@ def send_heartbeats_or_resign(voter: Voter, leader: Leader, now: float, out: Eff
         leader.joining = None
     leader.last_beat, leader.beat_at = now, now + settings.heartbeat_s
     for peer in leader.progress:
-        replicate(voter, leader, peer, now, out.after, beat=True)
+        replicate_to_peer(voter, leader, peer, now, out.after, beat=True)
 
 
 def resign(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
@@ -166,10 +166,10 @@ def advance_commit_index(voter: Voter, leader: Leader, now: float, out: Effects)
     if end <= voter.committed:
         _promote_joiner_if_caught_up(voter, leader, now, out)
         return
-    voter.commit(end, out)
+    voter.commit_up_to(end, out)
     for peer in leader.progress:
         _replicate_if_behind(voter, peer, now, out)
-    if voter.me not in voter.log.voters and voter.committed >= voter.log.voters_end:
+    if voter.me not in voter.log.voters and voter.committed >= voter.log.voters_entry_end_offset:
         # The removal of this leader is committed; until now it led without counting itself (thesis 4.2.2).
         voter.become_follower(voter.term, None, now)
         return
@@ -187,7 +187,7 @@ def committable_offset(voter: Voter, leader: Leader) -> int:
     synced = {
         peer: each.match for peer, each in leader.progress.items() if _counts_toward_majority(voter, leader, each)
     }
-    end = _highest_majority_value([log.end if peer == voter.me else synced.get(peer, 0) for peer in log.voters])
+    end = _highest_majority_value([log.end_offset if peer == voter.me else synced.get(peer, 0) for peer in log.voters])
     return int(end) if log.term_at(int(end)) == voter.term else voter.committed
 
 
@@ -200,8 +200,8 @@ def add_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: Effe
     if peer in voter.log.voters:
         raise errors.DuplicateVoterError(f"node {peer} is a voter of the metadata quorum already")
     leader.joining, leader.join_until = peer, now + voter.settings.join_s
-    leader.progress[peer] = PeerProgress(next=voter.log.end)
-    replicate(voter, leader, peer, now, out.after)
+    leader.progress[peer] = PeerProgress(next=voter.log.end_offset)
+    replicate_to_peer(voter, leader, peer, now, out.after)
 
 
 def remove_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: Effects) -> None:
@@ -225,7 +225,7 @@ def _check_voter_change_allowed(voter: Voter, leader: Leader) -> None:
     correction of 2015). Also, no client may be told that a change is already made while that change can still be
     undone.
     """
-    if voter.committed < max(voter.log.voters_end, leader.term_end) or leader.joining is not None:
+    if voter.committed < max(voter.log.voters_entry_end_offset, leader.term_end) or leader.joining is not None:
         raise errors.RequestTimedOutError(
             "another change of the metadata quorum is under way: try again when it is done"
         )
@@ -243,7 +243,7 @@ def _promote_joiner_if_caught_up(voter: Voter, leader: Leader, now: float, out: 
 
 
 def _append_voter_set(voter: Voter, leader: Leader, voters: tuple[VoterId, ...], now: float, out: Effects) -> None:
-    _append_entries(voter, [Entry(voter.log.end, voter.term, voters=voters)], out)
+    _append_entries(voter, [Entry(voter.log.end_offset, voter.term, voters=voters)], out)
     _replicate_to_all(voter, leader, now, out.after)
     advance_commit_index(voter, leader, now, out)
 
@@ -259,7 +259,7 @@ def _append_entries(voter: Voter, entries: list[Entry], out: Effects) -> None:
 
 def _replicate_to_all(voter: Voter, leader: Leader, now: float, out: list[Send]) -> None:
     for peer in leader.progress:
-        replicate(voter, leader, peer, now, out)
+        replicate_to_peer(voter, leader, peer, now, out)
 
 
 def _replicate_if_behind(voter: Voter, peer: VoterId, now: float, out: Effects) -> None:
@@ -268,11 +268,13 @@ def _replicate_if_behind(voter: Voter, peer: VoterId, now: float, out: Effects) 
     if not isinstance(leader, Leader) or peer not in leader.progress:
         return
     progress = leader.progress[peer]
-    if progress.sent is None and (progress.next < voter.log.end or progress.told < voter.committed):
-        replicate(voter, leader, peer, now, out.after)
+    if progress.sent is None and (progress.next < voter.log.end_offset or progress.told < voter.committed):
+        replicate_to_peer(voter, leader, peer, now, out.after)
 
 
-def replicate(voter: Voter, leader: Leader, peer: VoterId, now: float, out: list[Send], *, beat: bool = False) -> None:
+def replicate_to_peer(
+    voter: Voter, leader: Leader, peer: VoterId, now: float, out: list[Send], *, beat: bool = False
+) -> None:
     """Send the entries from ``next`` on. While an answer is awaited, send only a heartbeat, and only with ``beat``."""
     log, progress, settings = voter.log, leader.progress[peer], voter.settings
     waiting = progress.sent is not None and now < progress.sent + settings.answer_s
@@ -280,11 +282,11 @@ def replicate(voter: Voter, leader: Leader, peer: VoterId, now: float, out: list
         return
     if not waiting:
         progress.sent, progress.told = now, voter.committed
-        if progress.next < log.start:
+        if progress.next < log.start_offset:
             _send_snapshot(voter, progress, peer, now, out)
             return
-    entries = [] if waiting else log.read(progress.next, log.end, settings.append_bytes_max)
-    prev_end = max(progress.next, log.start)
+    entries = [] if waiting else log.read_entries(progress.next, log.end_offset, settings.append_bytes_max)
+    prev_end = max(progress.next, log.start_offset)
     since = progress.blank_since
     message = AppendEntries(
         term=voter.term,
@@ -367,7 +369,7 @@ def _is_in_every_majority(voter: Voter, leader: Leader) -> bool:
     then have a majority.
     """
     log = voter.log
-    settled = voter.committed >= max(log.voters_end, leader.term_end)
+    settled = voter.committed >= max(log.voters_entry_end_offset, leader.term_end)
     return settled and len(log.voters) == 2 and voter.me in log.voters
 
 

@@ -25,7 +25,7 @@ class RaftLog:
     """A snapshot and the entries around its end. The entries stay in memory until they are compacted: metadata is
     small, and a snapshot is due after a limited size of entries.
 
-    ``start`` <= ``snapshot.end`` <= ``end``: the last entries that the snapshot covers may be kept, for voters that are
+    ``start_offset`` <= ``snapshot.end`` <= ``end_offset``: the last entries that the snapshot covers may be kept, for voters that are
     only a little behind.
     """
 
@@ -45,12 +45,12 @@ class RaftLog:
         self.append(entries)
 
     @property
-    def start(self) -> int:
+    def start_offset(self) -> int:
         """The offset at which the kept entries begin."""
         return self._base[0]
 
     @property
-    def end(self) -> int:
+    def end_offset(self) -> int:
         """The offset at which the next entry will begin."""
         return self._ends[-1] if self._ends else self._base[0]
 
@@ -64,7 +64,7 @@ class RaftLog:
         return self._voters[-1][1]
 
     @property
-    def voters_end(self) -> int:
+    def voters_entry_end_offset(self) -> int:
         """The end of the entry that states ``voters``."""
         return self._voters[-1][0]
 
@@ -86,7 +86,7 @@ class RaftLog:
 
     def append(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
-            assert entry.offset == self.end and entry.count > 0 and entry.term >= self.last_term, entry
+            assert entry.offset == self.end_offset and entry.count > 0 and entry.term >= self.last_term, entry
             self.entries.append(entry)
             self._ends.append(entry.end)
             if entry.voters is not None and entry.end > self.snapshot.end:
@@ -100,7 +100,7 @@ class RaftLog:
         while self._voters[-1][0] > end:
             self._voters.pop()
 
-    def read(self, start: int, end: int, bytes_max: int | None = None) -> list[Entry]:
+    def read_entries(self, start: int, end: int, bytes_max: int | None = None) -> list[Entry]:
         """The entries from ``start``, a boundary, to ``end``: at least one, then as many as fit in ``bytes_max``."""
         at = bisect_right(self._ends, start)
         stop = bisect_right(self._ends, end)

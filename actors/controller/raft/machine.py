@@ -74,7 +74,7 @@ class Raft(Voter):
         """Take one message. The shell must carry out the returned effects before the next step (see ``effects``).
 
         Raises ``NotControllerError`` for a proposal or a change of voters if this voter does not lead, and what
-        ``leader.propose``, ``add_voter`` and ``remove_voter`` raise. The voter's state is unchanged then.
+        ``leader.append_proposals``, ``add_voter`` and ``remove_voter`` raise. The voter's state is unchanged then.
         """
         out = Effects()
         before, blank = (self.term, self.voted_for), self.blank
@@ -92,7 +92,7 @@ class Raft(Voter):
             case EntriesAppended() | SnapshotReceived():
                 self._on_follower_response(message, now, out)
             case Propose():
-                leader.propose(self, self._require_leader_role(), message.proposals, now, out)
+                leader.append_proposals(self, self._require_leader_role(), message.proposals, now, out)
             case AddVoter():
                 leader.add_voter(self, self._require_leader_role(), message.voter, now, out)
             case RemoveVoter():
@@ -151,7 +151,7 @@ class Raft(Voter):
         if message.end > self.log.snapshot.end:
             snapshot = Snapshot(message.end, term, self.log.voters_at(message.end), message.data)
             kept = self.log.install_snapshot(snapshot, message.tail)
-            out.writes.append(SaveSnapshot(snapshot, start=self.log.start, reset=not kept))
+            out.writes.append(SaveSnapshot(snapshot, start=self.log.start_offset, reset=not kept))
 
     def _require_leader_role(self) -> Leader:
         if not isinstance(self.role, Leader):

@@ -137,12 +137,12 @@ class Voter:
     @property
     def is_cluster_founded(self) -> bool:
         """Whether the cluster is known to have committed entries. Only a commit ends the blank state."""
-        return self._founded or self.committed > 0 or (self.log.end > 0 and not self.blank)
+        return self._founded or self.committed > 0 or (self.log.end_offset > 0 and not self.blank)
 
     @property
     def awaits_log(self) -> bool:
         """Whether this voter must copy the log before it may lead. Its empty log would found a second cluster."""
-        return self._founded and self.log.end == 0 and bool(self.peers)
+        return self._founded and self.log.end_offset == 0 and bool(self.peers)
 
     def mark_cluster_founded(self, now: float) -> None:
         """Another node reports committed entries. A candidate with an empty log gives up."""
@@ -181,7 +181,7 @@ class Voter:
         """A random time of at most a fifth of ``election_max_s`` - ``election_min_s``."""
         return (self.election_timeout() - self.settings.election_min_s) * 0.2
 
-    def retry_timeout(self) -> float:
+    def vote_retry_timeout(self) -> float:
         """How long to wait for votes before asking again. It is short, because the next question is a pre-vote, which
         disturbs no other voter."""
         return (self.settings.answer_s if self.term else self.settings.heartbeat_s / 2) + self.random_jitter_s()
@@ -189,7 +189,7 @@ class Voter:
     def vote_timeout(self) -> float:
         """How long a candidate waits. The time grows with each term that had no leader: a vote takes two syncs, and
         slow disks would otherwise never finish an election."""
-        return self.retry_timeout() * min(self.term - self.log.last_term, VOTE_WAITS_MAX)
+        return self.vote_retry_timeout() * min(self.term - self.log.last_term, VOTE_WAITS_MAX)
 
     def is_majority(self, granted: set[VoterId]) -> bool:
         voters = self.log.voters
@@ -200,7 +200,7 @@ class Voter:
         if self.is_majority(granted - blank):
             return True
         everybody = self.known_voters
-        is_new = self.log.end == 0 and len(everybody) == len(self.log.voters)
+        is_new = self.log.end_offset == 0 and len(everybody) == len(self.log.voters)
         return self.is_majority(granted) and (is_new or granted.issuperset(everybody))
 
     def own_blank_vote(self) -> set[VoterId]:
@@ -218,8 +218,8 @@ class Voter:
         self.role = role
         return role
 
-    def commit(self, end: int, out: Effects) -> None:
+    def commit_up_to(self, end: int, out: Effects) -> None:
         """Mark the entries before ``end`` as committed."""
         if end > self.committed:
-            out.committed += self.log.read(self.committed, end)
+            out.committed += self.log.read_entries(self.committed, end)
             self.committed = end

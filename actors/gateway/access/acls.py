@@ -15,11 +15,18 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding, sort_in_steps
 from ..port.connection import Exchange
 from . import cluster_refusals
-from .changes import SHOWN_MAX, check_count, check_name, commit_item_changes, commit_security_change, log_change
+from .changes import (
+    SHOWN_MAX,
+    check_name_length,
+    check_request_item_limit,
+    commit_item_changes,
+    commit_security_change,
+    log_change,
+)
 from .guards import error_result
 
 
-def _check_enabled(cluster: ClusterView) -> None:
+def _check_acls_enabled(cluster: ClusterView) -> None:
     """ACLs that no authorizer obeys would only seem to protect."""
     if not cluster.config.acls.enabled:
         raise SecurityDisabledError("this broker has no authorizer: set acls.enabled on every node")
@@ -50,9 +57,9 @@ def _acl_creation_records(asked: apis.AclCreation) -> list[SecurityRecord]:
     acl = _parse_acl(asked)
     if _validate_enum_names(acl) & {"ANY", "MATCH"}:
         raise InvalidRequestError("ANY and MATCH are for filters; an ACL cannot have them")
-    check_name("the resource's name", acl.name)
-    check_name("the principal", acl.principal)
-    check_name("the host", acl.host)
+    check_name_length("the resource's name", acl.name)
+    check_name_length("the principal", acl.principal)
+    check_name_length("the host", acl.host)
     if acl.resource_type == ResourceType.CLUSTER and acl.name != CLUSTER_NAME:
         raise InvalidRequestError(f"the cluster's name in an ACL is {CLUSTER_NAME}, not {acl.name!r}")
     if ":" not in acl.principal:
@@ -65,7 +72,7 @@ async def describe_acls(
 ) -> apis.DescribeAclsResponse:
     """Handler of DescribeAcls."""
     try:
-        _check_enabled(cluster)
+        _check_acls_enabled(cluster)
         found = await sort_in_steps(
             [
                 acl
@@ -76,7 +83,7 @@ async def describe_acls(
     except KafkaError as error:
         return error_result(apis.DescribeAclsResponse, error)
     response = apis.DescribeAclsResponse(error_message=None)
-    async for (kind, pattern_type, name), acls in iter_yielding(groupby(found, key=lambda acl: acl.pattern)):
+    async for (kind, pattern_type, name), acls in iter_yielding(groupby(found, key=lambda acl: acl.resource_pattern)):
         rows = [
             apis.AclDescription(acl.principal, acl.host, acl.operation, acl.permission)
             async for acl in iter_yielding(acls)
@@ -90,7 +97,7 @@ async def create_acls(
 ) -> apis.CreateAclsResponse:
     """Handler of CreateAcls. An ACL that exists already is no error."""
     try:
-        _check_enabled(cluster)
+        _check_acls_enabled(cluster)
     except KafkaError as error:
         return cluster_refusals.refuse_create_acls(request, error)
     results = await commit_item_changes(cluster, request.creations, _acl_creation_records)
@@ -136,8 +143,8 @@ async def delete_acls(
 ) -> apis.DeleteAclsResponse:
     """Handler of DeleteAcls: all filters or none. The Controller selects the ACLs, because its image is the newest."""
     try:
-        _check_enabled(cluster)
-        check_count(request.filters)
+        _check_acls_enabled(cluster)
+        check_request_item_limit(request.filters)
         reply = await commit_security_change(
             cluster,
             m.DeleteAcls(

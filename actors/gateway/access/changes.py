@@ -13,7 +13,7 @@ from ...metadata.features import check_security_supported
 from ...metadata.security import SecurityRecord
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
-from ..core.requests import Deadline, commit_and_wait_applied, error_text
+from ..core.requests import Deadline, commit_and_wait_applied, truncated_error_message
 from ..port.connection import Exchange
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -31,13 +31,13 @@ NAME_MAX = 4_096
 SHOWN_MAX = 255
 
 
-def check_name(what: str, name: str, error: type[KafkaError] = InvalidRequestError) -> None:
+def check_name_length(what: str, name: str, error: type[KafkaError] = InvalidRequestError) -> None:
     """Raise ``error`` for a name that is empty or too long."""
     if not 0 < len(name) <= NAME_MAX:
         raise error(f"{what} has {len(name)} characters; 1 to {NAME_MAX} are allowed")
 
 
-def check_count(items: Sequence[object]) -> None:
+def check_request_item_limit(items: Sequence[object]) -> None:
     """Raise PolicyViolationError for too many items in one request."""
     if len(items) > ITEMS_MAX:
         raise PolicyViolationError(f"{len(items)} changes in one request, {ITEMS_MAX} are allowed: split the request")
@@ -67,19 +67,19 @@ async def commit_item_changes(
     results: list[Result] = [(0, None)] * len(items)
     changes: dict[int, list[SecurityRecord]] = {}
     try:
-        check_count(items)
+        check_request_item_limit(items)
         async for at, item in iter_yielding(enumerate(items)):
             try:
                 changes[at] = records(item)
             except KafkaError as error:
-                results[at] = error.code, error_text(error)
+                results[at] = error.code, truncated_error_message(error)
         if changes and not validate_only:
             reply = await commit_security_change(
                 cluster, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered
             )
             async for at, (code, reason) in iter_yielding(zip(changes, reply.results, strict=True)):
-                results[at] = code, error_text(reason)
+                results[at] = code, truncated_error_message(reason)
     except KafkaError as error:
-        failure = error.code, error_text(error)
+        failure = error.code, truncated_error_message(error)
         return [result if result[0] else failure async for result in iter_yielding(results)]
     return results

@@ -80,10 +80,10 @@ describe_groups: Rule = per_item_rule(
 def describe_groups_rule(result: type[apis.Struct], topics_of: Callable[[Any], list[Any]]) -> Rule:
     """A group is described only to a client that may describe it, and all topics of its members' assignments."""
 
-    def refuse_group(name: str, error: KafkaError) -> apis.Struct:
+    def group_error_result(name: str, error: KafkaError) -> apis.Struct:
         return error_result(result, error, group_id=name)
 
-    async def hide_assignments(call: Call) -> Any:
+    async def hide_unauthorized_assignments(call: Call) -> Any:
         response = await call.handle()
         async for at, described in iter_yielding(enumerate(response.groups)):
             denials = [
@@ -93,10 +93,12 @@ def describe_groups_rule(result: type[apis.Struct], topics_of: Callable[[Any], l
                 if topic.topic_name
             ]
             if error := next(filter(None, denials), None):
-                response.groups[at] = refuse_group(described.group_id, error)
+                response.groups[at] = group_error_result(described.group_id, error)
         return response
 
-    return per_item_rule("group_ids", named_item_acl_check(DESCRIBE, GROUP), "groups", refuse_group, hide_assignments)
+    return per_item_rule(
+        "group_ids", named_item_acl_check(DESCRIBE, GROUP), "groups", group_error_result, hide_unauthorized_assignments
+    )
 
 
 consumer_group_describe: Rule = describe_groups_rule(

@@ -13,7 +13,7 @@ from logeion.wire.errors import KafkaError
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, GROUP, TRANSACTIONAL_ID, Permissions
 from ..core.pace import iter_yielding
-from ..core.requests import error_text
+from ..core.requests import truncated_error_message
 
 S = TypeVar("S", bound=Struct)
 
@@ -40,7 +40,7 @@ def error_result(kind: type[S], error: KafkaError, **fields: Any) -> S:
     """A response or a result with the error's code, and with its text where the class has room for a text."""
     fields["error_code"] = error.code
     if "error_message" in kind.__struct_fields__:
-        fields["error_message"] = error_text(error)
+        fields["error_message"] = truncated_error_message(error)
     return kind(**fields)
 
 
@@ -74,7 +74,7 @@ def named_item_acl_check(operation: Operation, kind: ResourceType) -> ItemCheck:
     )
 
 
-async def open_to_all(call: Call) -> Any:
+async def handle_without_authorization(call: Call) -> Any:
     """The rule of an API that needs no right."""
     return await call.handle()
 
@@ -88,7 +88,9 @@ async def _build_refusal(refusal: Refusal, asked: Any, error: KafkaError) -> Any
     return result if isinstance(result, Struct) else await result
 
 
-def whole_request_rule(*checks: Check, refusal: Refusal | None = None, then: Rule = open_to_all) -> Rule:
+def whole_request_rule(
+    *checks: Check, refusal: Refusal | None = None, then: Rule = handle_without_authorization
+) -> Rule:
     """A rule that refuses the whole request at the first check that fails; by default with only an error code."""
 
     async def authorize_request(call: Call) -> Any:
@@ -102,7 +104,9 @@ def whole_request_rule(*checks: Check, refusal: Refusal | None = None, then: Rul
     return authorize_request
 
 
-def per_item_rule(items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rule = open_to_all) -> Rule:
+def per_item_rule(
+    items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rule = handle_without_authorization
+) -> Rule:
     """A rule that takes refused items out of the request's list ``items``, and adds them to the response's ``results``.
 
     The handler does not run if all items are refused.

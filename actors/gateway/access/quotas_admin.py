@@ -13,7 +13,7 @@ from ...settings.resources import normalize_ip
 from ..core.pace import count_in_steps, iter_yielding
 from ..port.connection import Exchange
 from ..port.quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
-from .changes import check_name, commit_item_changes
+from .changes import check_name_length, commit_item_changes
 from .guards import error_result
 
 # How a component of a filter matches: one name, the default, or every entity of the type.
@@ -48,7 +48,7 @@ def _check_entity(entity: Entity) -> None:
     _check_entity_types([kind for kind, _ in entity])
     for kind, name in entity:
         if name is not None:
-            check_name(f"the name of the {kind}", name)
+            check_name_length(f"the name of the {kind}", name)
             if kind == IP and not normalize_ip(name):
                 raise InvalidRequestError(f"{name!r} is not an IP address")
 

@@ -177,10 +177,10 @@ def _config_access_rule(operation: Operation, results: str, result: type[apis.St
             return _check_mirror_config_access(call, resource.configs)
         return denial
 
-    def refuse_resource(resource: Any, error: errors.KafkaError) -> apis.Struct:
+    def resource_error_result(resource: Any, error: errors.KafkaError) -> apis.Struct:
         return error_result(result, error, resource_type=resource.resource_type, resource_name=resource.resource_name)
 
-    return per_item_rule("resources", check_resource_access, results, refuse_resource)
+    return per_item_rule("resources", check_resource_access, results, resource_error_result)
 
 
 describe_configs: Rule = _config_access_rule(DESCRIBE_CONFIGS, "results", apis.DescribeConfigsResult)

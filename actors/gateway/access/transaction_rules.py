@@ -85,7 +85,7 @@ def _check_write_markers_access(call: Call) -> KafkaError | None:
 async def _refuse_write_markers(
     request: apis.WriteTxnMarkersRequest, error: KafkaError
 ) -> apis.WriteTxnMarkersResponse:
-    async def refuse_topic(topic: apis.WritableTxnMarkerTopic) -> apis.WritableTxnMarkerTopicResult:
+    async def topic_error_result(topic: apis.WritableTxnMarkerTopic) -> apis.WritableTxnMarkerTopicResult:
         rows = await partition_error_results(apis.WritableTxnMarkerPartitionResult, error, topic.partition_indexes)
         return apis.WritableTxnMarkerTopicResult(name=topic.name, partitions=rows)
 
@@ -93,7 +93,7 @@ async def _refuse_write_markers(
         markers=[
             apis.WritableTxnMarkerResult(
                 producer_id=marker.producer_id,
-                topics=[await refuse_topic(topic) async for topic in iter_yielding(marker.topics)],
+                topics=[await topic_error_result(topic) async for topic in iter_yielding(marker.topics)],
             )
             async for marker in iter_yielding(request.markers)
         ]

@@ -16,7 +16,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import count_in_steps, iter_yielding, sort_in_steps
 from ..port.connection import Exchange
 from ..port.passwords import read_users
-from .changes import SHOWN_MAX, check_name, commit_item_changes, log_change
+from .changes import SHOWN_MAX, check_name_length, commit_item_changes, log_change
 from .guards import error_result
 
 Alteration = apis.ScramCredentialDeletion | apis.ScramCredentialUpsertion
@@ -39,7 +39,7 @@ def _parse_credential(asked: apis.ScramCredentialUpsertion, mechanism: str) -> S
 
 def _credential_change_records(alterations: list[Alteration]) -> list[SecurityRecord]:
     asked = alterations[0]
-    check_name("the user's name", asked.name, errors.UnacceptableCredentialError)
+    check_name_length("the user's name", asked.name, errors.UnacceptableCredentialError)
     if len(alterations) > 1:
         raise errors.DuplicateResourceError("a request may change only one credential of a user")
     mechanism = MECHANISMS.get(asked.mechanism)
@@ -67,11 +67,11 @@ async def alter_user_scram_credentials(
         verb = "set" if isinstance(asked, apis.ScramCredentialUpsertion) else "deleted"
         log_change(exchange, f"{verb} the {MECHANISMS[asked.mechanism]} password of user {row.user!r}")
     if request.include_warnings and request.deletions:
-        await _warn_of_users_file(cluster, changed)
+        await _warn_if_still_in_users_file(cluster, changed)
     return apis.AlterUserScramCredentialsResponse(results=rows)
 
 
-async def _warn_of_users_file(cluster: ClusterView, rows: list[apis.AlterUserScramCredentialsResult]) -> None:
+async def _warn_if_still_in_users_file(cluster: ClusterView, rows: list[apis.AlterUserScramCredentialsResult]) -> None:
     """A password in the file applies again once its user has none in the metadata log."""
     try:
         in_file, can = set(read_users(cluster.config.sasl.users_file)), "can"

@@ -19,11 +19,11 @@ from ...rules.topic_names import REPLICAS
 from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.addresses import advertised_host_port, format_address
 from ...settings.config import Config
-from ...settings.group_settings import group_defaults, group_ranges
+from ...settings.group_settings import group_defaults, group_setting_ranges
 from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS
 from ...settings.sections import GroupsSection
 from ..core.brokers import own_endpoint
-from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default_layers
+from .config_rows import TYPES, ConfigSource, Layer, Row, broker_config_synonyms, topic_default_synonyms
 
 ADMIN_LISTENER = "logeion.admin.listener"
 REGISTRY_URL = "logeion.registry.url"
@@ -31,7 +31,7 @@ BROKER_EPOCH = "logeion.broker.epoch"
 SAFETY = "logeion.safety"
 
 
-def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
+def broker_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
     mine = cluster.image.brokers.get(cluster.node)
     url = cluster.config.registry_url(own_endpoint(cluster, local).host)
@@ -56,7 +56,7 @@ def cluster_default_rows(image: MetadataImage) -> list[Row]:
     """Only the settings that were set for all brokers while they ran."""
     return [
         Row(key, [Layer(key, known.format_value(value), ConfigSource.BROKERS)], TYPES[known.type], known.doc)
-        for key, value in sorted(image.configs_of("broker", "").items())
+        for key, value in sorted(image.config_overrides("broker", "").items())
         if (known := BROKER_CONFIGS.get(key)) is not None
     ]
 
@@ -68,9 +68,9 @@ def _dynamic_config_rows(cluster: ClusterView) -> list[Row]:
     rows = []
     for name, known in BROKER_CONFIGS.items():
         if BROKER_NAMES.get(name) in TOPIC_CONFIGS:
-            layers = default_layers(image, BROKER_NAMES[name])
+            layers = topic_default_synonyms(image, BROKER_NAMES[name])
         else:
-            layers = broker_layers(image, name, known)
+            layers = broker_config_synonyms(image, name, known)
         if name in own:
             layers.insert(-1, Layer(name, str(own[name]), ConfigSource.STATIC_BROKER))
         rows.append(Row(name, layers, TYPES[known.type], known.doc))
@@ -97,7 +97,7 @@ def _kafka_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row
     config = cluster.config
     groups, controller, replica, limits = config.groups, config.controller, config.replica, config.limits
     own = own_endpoint(cluster, local)
-    listeners, used = config.listeners.all(), config.listeners.listener_at_port(local[1])
+    listeners, used = config.listeners.all_listeners(), config.listeners.listener_at_port(local[1])
     # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
     automatic = min(REPLICAS, max(1, len(cluster.image.brokers)))
     settings: list[tuple[str, str, object, object, str]] = [
@@ -117,7 +117,7 @@ def _kafka_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row
             "advertised.listeners",
             "list",
             [
-                f"{listener.label}://"
+                f"{listener.effective_name}://"
                 f"{format_address(own.host, own.port) if listener is used else advertised_host_port(listener)}"
                 for listener in listeners
             ],
@@ -165,7 +165,7 @@ def _kafka_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row
             3_000,
             "how long a new group waits for more members",
         ),
-        *_group_settings(groups),
+        *_group_config_defaults_and_limits(groups),
         ("group.share.max.size", "int", groups.share_max_size, 200, "the most members of a share group"),
         ("group.share.max.share.sessions", "int", groups.share_max_sessions, 2_000, "the share sessions of a gateway"),
         (
@@ -312,12 +312,12 @@ def _config_type_code(value: object) -> int:
     return TYPES["list" if isinstance(value, (list, dict)) else "string"]
 
 
-def _group_settings(groups: GroupsSection) -> Iterator[tuple[str, str, object, object, str]]:
+def _group_config_defaults_and_limits(groups: GroupsSection) -> Iterator[tuple[str, str, object, object, str]]:
     """The defaults and the ranges of what a single group may set."""
     for key, value in group_defaults(groups).items():
         yield f"group.{key}", "int", value, int(GROUP_CONFIGS[key].default), GROUP_CONFIGS[key].doc
-    usual = group_ranges(GroupsSection())
-    for key, (lowest, highest) in group_ranges(groups).items():
+    usual = group_setting_ranges(GroupsSection())
+    for key, (lowest, highest) in group_setting_ranges(groups).items():
         protocol, _, name = key.partition(".")
         yield f"group.{protocol}.min.{name}", "int", lowest, usual[key][0], f"the lowest {key} that a group may set"
         yield f"group.{protocol}.max.{name}", "int", highest, usual[key][1], f"the highest {key} that a group may set"

@@ -13,7 +13,7 @@ from ...runtime.cluster.permissions import CLUSTER, NOT_ASKED
 from ..core.brokers import advertised_controller_id, broker_endpoints
 from ..core.lane_errors import check_reply_type
 from ..core.pace import iter_yielding, sort_in_steps
-from ..core.requests import Deadline, error_text, map_concurrently
+from ..core.requests import Deadline, map_concurrently, truncated_error_message
 from ..port.connection import Exchange
 from ..records.leader_requests import call_partition_leader
 from ..records.partitions import Partitions
@@ -38,7 +38,7 @@ async def describe_cluster(
         else:
             error = errors.UnsupportedEndpointTypeError(f"endpoint type {request.endpoint_type} is not known")
         return apis.DescribeClusterResponse(
-            error_code=error.code, error_message=error_text(error), endpoint_type=request.endpoint_type
+            error_code=error.code, error_message=truncated_error_message(error), endpoint_type=request.endpoint_type
         )
     fenced = cluster.image.fenced
     brokers = [
@@ -91,7 +91,7 @@ async def describe_log_dirs(
         try:
             if cluster.leader_error_code(topic_id, partition):
                 return check_reply_type(
-                    await cluster.call_replica(topic_id, partition, m.DescribeLog(), deadline.remaining_s),
+                    await cluster.call_local_follower(topic_id, partition, m.DescribeLog(), deadline.remaining_s),
                     m.LogDescribed,
                 )
             return await call_partition_leader(

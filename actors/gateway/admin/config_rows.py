@@ -55,24 +55,24 @@ class Row(NamedTuple):
     read_only: bool = False
 
 
-def broker_layers(image: MetadataImage, name: str, known: TopicConfig) -> list[Layer]:
+def broker_config_synonyms(image: MetadataImage, name: str, known: TopicConfig) -> list[Layer]:
     """The values of a broker's setting, the one in force first: of this broker, of all brokers, the default."""
     layers = [Layer(name, known.default, ConfigSource.DEFAULT)]
     for source, broker in ((ConfigSource.BROKERS, ""), (ConfigSource.BROKER, str(image.node))):
-        values = image.configs_of("broker", broker)
+        values = image.config_overrides("broker", broker)
         if name in values:
             layers.insert(0, Layer(name, known.format_value(values[name]), source))
     return layers
 
 
-def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> list[Row]:
+def topic_config_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> list[Row]:
     """All keys of a topic: the topic's own value, otherwise the brokers' value, otherwise Kafka's default."""
     rows = []
     for key, known in sorted(TOPIC_CONFIGS.items()):
         own = overrides.get(key)
         if own is None and key in RARE_CONFIGS and key not in image.own_defaults:
             continue  # these rows would make every topic's description a quarter longer
-        layers = default_layers(image, key) if known.broker or key in image.defaults else []
+        layers = topic_default_synonyms(image, key) if known.broker or key in image.defaults else []
         if own is not None:
             layers.insert(0, Layer(key, known.format_value(own), ConfigSource.TOPIC))
         # Logeion's own keys are shown as read-only, though they can be set: tools that copy topics to Kafka skip those.
@@ -83,11 +83,11 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
     return rows
 
 
-def default_layers(image: MetadataImage, key: str) -> list[Layer]:
+def topic_default_synonyms(image: MetadataImage, key: str) -> list[Layer]:
     """The broker's values for a topic's key, which hold unless the topic has its own."""
     known = TOPIC_CONFIGS[key]
     name = known.broker or key
-    layers = broker_layers(image, name, known)
+    layers = broker_config_synonyms(image, name, known)
     if key in image.own_defaults:
         layers.insert(-1, Layer(name, known.format_value(image.own_defaults[key]), ConfigSource.STATIC_BROKER))
     if key in image.safety and image.safety[key].value != layers[0].value:
@@ -95,9 +95,9 @@ def default_layers(image: MetadataImage, key: str) -> list[Layer]:
     return layers
 
 
-def group_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list[Row]:
+def group_config_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list[Row]:
     """All keys of a group, whether or not it exists, as in Kafka."""
-    own = image.configs_of(GROUP, name)
+    own = image.config_overrides(GROUP, name)
     of_node = group_defaults(settings)
     rows = []
     for key, known in sorted(GROUP_CONFIGS.items()):
@@ -112,7 +112,7 @@ def group_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list
 
 def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
     """All keys of a subscription to client metrics (KIP-714), whether or not it exists, as in Kafka."""
-    own = image.configs_of(CLIENT_METRICS, name)
+    own = image.config_overrides(CLIENT_METRICS, name)
     return [
         Row(
             key,
@@ -128,16 +128,16 @@ def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
     ]
 
 
-def logger_rows(image: MetadataImage, configured: str) -> list[Row]:
+def log_level_rows(image: MetadataImage, configured: str) -> list[Row]:
     """The log level of each part of this broker; ``configured`` is the node's setting log.level."""
-    levels = effective_levels(configured, image.configs_of(LOGGER, str(image.node)))
+    levels = effective_levels(configured, image.config_overrides(LOGGER, str(image.node)))
     return [
         Row(name, [Layer("", level, ConfigSource.LOGGER)], 0, LOGGER_CONFIGS[name].doc)
         for name, level in levels.items()
     ]
 
 
-def loss_rows(image: MetadataImage) -> list[Row]:
+def unacknowledged_loss_rows(image: MetadataImage) -> list[Row]:
     """The unacknowledged losses of the cluster."""
     doc = "delete this key to acknowledge the loss"
     return [

@@ -17,14 +17,28 @@ from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.image import Topic
-from ...rules.topic_names import check_name
+from ...rules.topic_names import validate_topic_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...settings import resources
 from ..core.pace import count_in_steps, iter_yielding
-from ..core.requests import Deadline, check_count, commit_and_wait_applied, error_text, max_items_per_request
+from ..core.requests import (
+    Deadline,
+    check_request_item_limit,
+    commit_and_wait_applied,
+    max_items_per_request,
+    truncated_error_message,
+)
 from ..port.connection import Connection, Exchange
-from .broker_configs import broker_rows, cluster_default_rows
-from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
+from .broker_configs import broker_config_rows, cluster_default_rows
+from .config_rows import (
+    VALUE_MAX,
+    Row,
+    client_metrics_rows,
+    group_config_rows,
+    log_level_rows,
+    topic_config_rows,
+    unacknowledged_loss_rows,
+)
 
 AlterRequest = apis.AlterConfigsRequest | apis.IncrementalAlterConfigsRequest
 
@@ -52,23 +66,23 @@ def _resource_config_rows(
     image, name = cluster.image, resource.resource_name
     match resource.resource_type:
         case 2:
-            return topic_rows(image, image.configs_of(resources.TOPIC, _require_topic(cluster, name).name))
+            return topic_config_rows(image, image.config_overrides(resources.TOPIC, _require_topic(cluster, name).name))
         case 4 if not name:
             return cluster_default_rows(image)
         case 4 if name == resources.LOSSES:
-            return loss_rows(image)
+            return unacknowledged_loss_rows(image)
         case 4:
-            _check_broker(cluster, name)
-            return broker_rows(cluster, connection.local)
+            _check_is_this_broker(cluster, name)
+            return broker_config_rows(cluster, connection.local)
         case 8:
-            _check_broker(cluster, name)
-            return logger_rows(image, cluster.config.log.level)
+            _check_is_this_broker(cluster, name)
+            return log_level_rows(image, cluster.config.log.level)
         case 16 | 32 if not name:
             raise errors.InvalidRequestError("the resource's name is empty")
         case 16:
             return client_metrics_rows(image, name)
         case 32:
-            return group_rows(image, name, cluster.config.groups)
+            return group_config_rows(image, name, cluster.config.groups)
     raise _unsupported_resource_error(resource.resource_type)
 
 
@@ -77,14 +91,14 @@ def _unsupported_resource_error(kind: int) -> errors.KafkaError:
 
 
 def _require_topic(cluster: ClusterView, name: str) -> Topic:
-    check_name(name)
+    validate_topic_name(name)
     topic = cluster.image.topic(name)
     if topic is None:
         raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return topic
 
 
-def _check_broker(cluster: ClusterView, name: str) -> None:
+def _check_is_this_broker(cluster: ClusterView, name: str) -> None:
     if not name.isascii() or not name.isdigit():
         raise errors.InvalidRequestError(f"the name of a broker must be its number, not {name!r}")
     if name != str(cluster.node):
@@ -128,7 +142,9 @@ async def describe_configs(
             error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
         )
         try:
-            check_count(cluster, len(request.resources), "resources", max_items_per_request(cluster.config))
+            check_request_item_limit(
+                cluster, len(request.resources), "resources", max_items_per_request(cluster.config)
+            )
             keys = {key async for key in iter_yielding(resource.configuration_keys or ())}
             result.configs = [
                 cached_row_result(row)
@@ -136,7 +152,7 @@ async def describe_configs(
                 if not keys or row.name in keys
             ]
         except errors.KafkaError as error:
-            result.error_code, result.error_message = error.code, error_text(error)
+            result.error_code, result.error_message = error.code, truncated_error_message(error)
         results.append(result)
     return apis.DescribeConfigsResponse(results=results)
 
@@ -162,7 +178,7 @@ async def _alter_resource(cluster: ClusterView, request: AlterRequest, resource:
     if kind == TOPIC:
         if not name:
             raise errors.InvalidRequestError("the topic's name is empty; set the defaults of all topics on the brokers")
-        check_name(name)
+        validate_topic_name(name)
     replace = isinstance(request, apis.AlterConfigsRequest)
     changes = []
     async for config in iter_yielding(resource.configs):
@@ -185,12 +201,12 @@ async def _alter_all_resources(cluster: ClusterView, request: AlterRequest) -> l
         response = apis.AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
         responses.append(response)
         try:
-            check_count(cluster, len(asked), "resources", max_items_per_request(cluster.config))
+            check_request_item_limit(cluster, len(asked), "resources", max_items_per_request(cluster.config))
             if count[kind, name] > 1:
                 raise errors.InvalidRequestError("this resource is listed more than once in this request")
             await _alter_resource(cluster, request, resource, deadline)
         except errors.KafkaError as error:
-            response.error_code, response.error_message = error.code, error_text(error)
+            response.error_code, response.error_message = error.code, truncated_error_message(error)
     return responses
 
 

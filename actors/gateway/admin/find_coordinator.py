@@ -15,7 +15,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.addresses import format_address
 from ..core.brokers import broker_endpoints
 from ..core.pace import iter_yielding
-from ..core.requests import Deadline, error_text
+from ..core.requests import Deadline, truncated_error_message
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
@@ -46,18 +46,22 @@ async def find_coordinator(
             if request.key_type == GROUP:
                 node = await groups.find_coordinator(key, deadline)
             elif request.key_type == TRANSACTION:
-                transactions.check_enabled()
+                transactions.check_transactions_enabled()
                 node = await transactions.find_coordinator(key, deadline)
             else:
                 raise errors.InvalidRequestError(f"{request.key_type} is not a type of coordinator key")
             endpoint = next((end for end in broker_endpoints(cluster, connection.local) if end.node == node), None)
             if endpoint is None:
-                raise errors.CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
+                raise errors.CoordinatorNotAvailableError(
+                    f"node {node} has no listener {connection.listener.effective_name}"
+                )
         except errors.KafkaError as error:
             if isinstance(error, errors.TransactionalIdAuthorizationFailedError):
                 # Logged here, because Java's client shows only the name of the error.
                 log.warning("client %r at %s: %s", connection.client_id, format_address(*connection.peer), error)
-            return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=error_text(error))
+            return Coordinator(
+                key=key, node_id=-1, port=-1, error_code=error.code, error_message=truncated_error_message(error)
+            )
         return Coordinator(key=key, node_id=node, host=endpoint.host, port=endpoint.port, error_message=None)
 
     several = exchange.header.api_version >= SEVERAL_SINCE

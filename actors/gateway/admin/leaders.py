@@ -12,7 +12,7 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding, sort_in_steps
-from ..core.requests import Deadline, check_count, commit_in_chunks, error_text
+from ..core.requests import Deadline, check_request_item_limit, commit_in_chunks, truncated_error_message
 from ..port.connection import Exchange
 
 PREFERRED, UNCLEAN = 0, 1
@@ -32,7 +32,7 @@ async def elect_leaders(
     try:
         if request.election_type not in (PREFERRED, UNCLEAN):
             raise errors.InvalidRequestError(f"{request.election_type} is not a type of election")
-        check_count(cluster, len(asked), "partitions")
+        check_request_item_limit(cluster, len(asked), "partitions")
         partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in iter_yielding(asked)]
         message = m.ElectLeaders(
             partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
@@ -63,7 +63,9 @@ async def _election_results_by_topic(results: list[m.PartitionResult]) -> list[a
         entry = topics.setdefault(result.topic, apis.ReplicaElectionResult(topic=result.topic, partition_result=[]))
         entry.partition_result.append(
             apis.ElectedPartition(
-                partition_id=result.partition, error_code=result.code, error_message=error_text(result.reason)
+                partition_id=result.partition,
+                error_code=result.code,
+                error_message=truncated_error_message(result.reason),
             )
         )
     return list(topics.values())
@@ -81,14 +83,14 @@ async def alter_partition_reassignments(
         async for partition in iter_yielding(topic.partitions)
     ]
     try:
-        check_count(cluster, len(wanted), "partitions")
+        check_request_item_limit(cluster, len(wanted), "partitions")
         if len({(partition.topic, partition.partition) async for partition in iter_yielding(wanted)}) < len(wanted):
             raise errors.InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
         results, again = await _request_partition_changes(cluster, message, deadline)
     except errors.KafkaError as error:
         return apis.AlterPartitionReassignmentsResponse(
-            allow_replication_factor_change=allow, error_code=error.code, error_message=error_text(error)
+            allow_replication_factor_change=allow, error_code=error.code, error_message=truncated_error_message(error)
         )
     responses: dict[str, apis.ReassignableTopicResponse] = {}
     async for asked, result in iter_yielding(zip(wanted, results, strict=True)):
@@ -97,7 +99,9 @@ async def alter_partition_reassignments(
         entry = responses.setdefault(asked.topic, apis.ReassignableTopicResponse(name=asked.topic, partitions=[]))
         entry.partitions.append(
             apis.ReassignablePartitionResponse(
-                partition_index=asked.partition, error_code=result.code, error_message=error_text(result.reason)
+                partition_index=asked.partition,
+                error_code=result.code,
+                error_message=truncated_error_message(result.reason),
             )
         )
     return apis.AlterPartitionReassignmentsResponse(

@@ -12,7 +12,7 @@ from logeion.wire.mirrors import PROMOTED, MirrorDescription, PromotionReport, R
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
 from ...metadata.image import MetadataImage
-from ...rules.mirrors import check_feature_level, check_options, mirrored_topics, require_mirror
+from ...rules.mirrors import check_feature_level, check_nodes_support_options, mirrored_topics, require_mirror
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import ALTER, CLUSTER, DESCRIBE
 from ..core.lane_errors import MIRROR, Reply, check_reply_type, to_kafka_error
@@ -22,7 +22,7 @@ from ..core.requests import (
     Deadline,
     call_controller,
     commit_and_wait_applied,
-    error_text,
+    truncated_error_message,
     wait_until_applied,
 )
 from ..port.connection import Exchange
@@ -36,7 +36,7 @@ PROMOTION_S = 3600.0
 _commands: msgspec.msgpack.Decoder[mirrors.Command] = msgspec.msgpack.Decoder(mirrors.Command)
 
 
-async def administer_mirrors(
+async def handle_mirrors_request(
     cluster: ClusterView, exchange: Exchange, request: apis.MirrorsRequest
 ) -> apis.MirrorsResponse:
     """Carry out one command. Reading needs DESCRIBE on the cluster, and all else ALTER."""
@@ -48,7 +48,7 @@ async def administer_mirrors(
         longest_s = PROMOTION_S if isinstance(command, mirrors.Promote) else LONGEST_S
         result = await _execute_command(cluster, command, Deadline.from_request_timeout(request.timeout_ms, longest_s))
     except errors.KafkaError as error:
-        return apis.MirrorsResponse(error_code=error.code, error_message=error_text(error))
+        return apis.MirrorsResponse(error_code=error.code, error_message=truncated_error_message(error))
     return apis.MirrorsResponse(result=msgspec.msgpack.encode(result))
 
 
@@ -66,7 +66,7 @@ def _decode_command(command: bytes) -> mirrors.Command:
 
 async def _execute_command(cluster: ClusterView, command: mirrors.Command, deadline: Deadline) -> Result:
     # The client's last change may have gone through another node. Without a quorum, what is known here must do.
-    await cluster.confirmation.confirm(min(1.0, deadline.remaining_s / 4), began=cluster.loop.time())
+    await cluster.confirmation.wait_for_confirmation(min(1.0, deadline.remaining_s / 4), began=cluster.loop.time())
     # The Controller of an older release could not even read the messages.
     check_feature_level(cluster.image)
     match command:
@@ -77,7 +77,7 @@ async def _execute_command(cluster: ClusterView, command: mirrors.Command, deadl
         case mirrors.Promote():
             return Result(report=await _promote_mirror(cluster, command, deadline))
         case _:
-            check_options(cluster.image, command)
+            check_nodes_support_options(cluster.image, command)
             change = m.ChangeMirror(change=command, now_ms=cluster.system.now_ms())
             try:
                 reply = await call_controller(cluster, change, m.Recorded, deadline)

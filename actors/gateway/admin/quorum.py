@@ -11,7 +11,7 @@ from ... import messages as m
 from ...metadata.features import to_logeion_level
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
-from ..core.requests import Deadline, call_controller, commit_and_wait_applied, error_text
+from ..core.requests import Deadline, call_controller, commit_and_wait_applied, truncated_error_message
 from ..port.connection import Exchange
 
 METADATA_TOPIC, METADATA_PARTITION = "__cluster_metadata", 0
@@ -40,7 +40,7 @@ async def describe_quorum(
             raise errors.InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
         quorum = await call_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
     except errors.KafkaError as error:
-        return apis.DescribeQuorumResponse(error_code=error.code, error_message=error_text(error))
+        return apis.DescribeQuorumResponse(error_code=error.code, error_message=truncated_error_message(error))
     nodes = [
         apis.QuorumNode(
             node_id=voter.voter,
@@ -97,7 +97,7 @@ async def unregister_broker(
     try:
         await commit_and_wait_applied(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
     except errors.KafkaError as error:
-        return apis.UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
+        return apis.UnregisterBrokerResponse(error_code=error.code, error_message=truncated_error_message(error))
     return apis.UnregisterBrokerResponse(error_message=None)
 
 
@@ -129,7 +129,7 @@ async def update_features(
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
         await commit_and_wait_applied(cluster, message, m.Recorded, deadline)
     except errors.KafkaError as error:
-        return apis.UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
+        return apis.UpdateFeaturesResponse(error_code=error.code, error_message=truncated_error_message(error))
     return apis.UpdateFeaturesResponse(
         error_message=None,
         results=[
@@ -144,11 +144,11 @@ async def add_raft_voter(
 ) -> apis.AddRaftVoterResponse:
     """Handler of AddRaftVoter (KIP-853): a registered node becomes a voter, at its registered cluster address."""
     try:
-        _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
+        _check_cluster_and_directory_id(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         message = m.ChangeVoters(add=request.voter_id)
         await commit_and_wait_applied(cluster, message, m.Recorded, Deadline.from_request_timeout(request.timeout_ms))
     except errors.KafkaError as error:
-        return apis.AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
+        return apis.AddRaftVoterResponse(error_code=error.code, error_message=truncated_error_message(error))
     return apis.AddRaftVoterResponse(error_message=None)
 
 
@@ -157,14 +157,14 @@ async def remove_raft_voter(
 ) -> apis.RemoveRaftVoterResponse:
     """Handler of RemoveRaftVoter (KIP-853)."""
     try:
-        _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
+        _check_cluster_and_directory_id(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         await commit_and_wait_applied(cluster, m.ChangeVoters(remove=request.voter_id), m.Recorded, Deadline(TIMEOUT_S))
     except errors.KafkaError as error:
-        return apis.RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
+        return apis.RemoveRaftVoterResponse(error_code=error.code, error_message=truncated_error_message(error))
     return apis.RemoveRaftVoterResponse(error_message=None)
 
 
-def _check_voter(cluster: ClusterView, cluster_id: str | None, voter: int, directory: str) -> None:
+def _check_cluster_and_directory_id(cluster: ClusterView, cluster_id: str | None, voter: int, directory: str) -> None:
     """Raise KafkaError if the request names another cluster, or another directory id than the node has."""
     if cluster_id and cluster_id != cluster.image.cluster_id:
         raise errors.InconsistentClusterIdError(f"this is cluster {cluster.image.cluster_id}, not {cluster_id}")

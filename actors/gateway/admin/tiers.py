@@ -25,14 +25,14 @@ async def describe_tiers(
     cluster: ClusterView, exchange: Exchange, request: apis.DescribeTiersRequest
 ) -> apis.DescribeTiersResponse:
     """Handler of DescribeTiers. Like DescribeLogDirs, it covers only this node."""
-    answer = await _request_tiering_status(cluster) if cluster.image.uses_store else None
+    answer = await _request_tiering_status(cluster) if cluster.image.uses_remote_storage else None
     response = build_tiers_response(cluster.image, cluster.node, answer)
     response.partitions = [row for row in response.partitions if request.topic in (None, row.topic)]
     if names := await asyncio.to_thread(_list_set_aside_dirs, cluster.data_dir):
         kept = f"node {cluster.node} has set aside records in {format_first_names(names)}: see `logeion doctor`"
         response.set_aside = [*response.set_aside, kept]
     syncs, limits = await asyncio.gather(
-        _call_node(cluster, m.DescribeSyncs()), _call_node(cluster, m.DescribeLimits())
+        _try_request_from_node(cluster, m.DescribeSyncs()), _try_request_from_node(cluster, m.DescribeLimits())
     )
     if isinstance(syncs, m.SyncsDescribed):
         response.sync_us = math.ceil(syncs.usual_s * 1e6)
@@ -42,7 +42,7 @@ async def describe_tiers(
     return response
 
 
-async def _call_node(cluster: ClusterView, question: m.Message) -> m.Message | None:
+async def _try_request_from_node(cluster: ClusterView, question: m.Message) -> m.Message | None:
     if (lane := cluster.node_lane()) is not None:
         with suppress(LaneError):
             return await lane.request(question, timeout_s=NODE_S)

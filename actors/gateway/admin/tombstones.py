@@ -16,7 +16,7 @@ def tombstone_warnings(image: MetadataImage, node: int) -> list[str]:
         if state.leader != node or len(state.isr) == len(state.replicas):
             continue
         topic = image.topics[state.topic_id].name
-        if "compact" in image.topic_config(topic, "cleanup.policy"):
+        if "compact" in image.topic_config_value(topic, "cleanup.policy"):
             for replica in state.replicas:
                 if replica not in state.isr and (replica not in state.adding or replica in image.fenced):
                     missed.setdefault(replica, []).append(f"{topic}-{state.partition}")

@@ -19,14 +19,14 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import count_in_steps, iter_yielding
 from ..core.requests import (
     Deadline,
-    check_count,
+    check_request_item_limit,
     commit_in_chunks,
-    error_text,
+    truncated_error_message,
     wait_for_eligible_broker,
     wait_for_local_leaders,
 )
 from ..port.connection import Exchange
-from .config_rows import VALUE_MAX, topic_rows
+from .config_rows import VALUE_MAX, topic_config_rows
 
 _GONE = (errors.UnknownTopicOrPartitionError.code, errors.UnknownTopicIdError.code)
 
@@ -61,14 +61,14 @@ class _Configurations:
         self._cluster = cluster
         self._known: dict[frozenset[tuple[str, str | None]], list[apis.CreatableTopicConfigs]] = {}
 
-    def for_topic(self, topic: m.TopicToCreate) -> list[apis.CreatableTopicConfigs]:
+    def effective_configs_for_topic(self, topic: m.TopicToCreate) -> list[apis.CreatableTopicConfigs]:
         """That of this topic."""
         given = frozenset(topic.configs.items())
         found = self._known.get(given)
         if found is None:
             found = self._known[given] = [
                 apis.CreatableTopicConfigs(name=row.name, value=row.layers[0].value, config_source=row.layers[0].source)
-                for row in topic_rows(self._cluster.image, topic.configs)
+                for row in topic_config_rows(self._cluster.image, topic.configs)
             ]
         return found
 
@@ -79,7 +79,7 @@ def _creation_result(
     """The controller's result in Kafka's form; from version 5 on it has the counts and the whole configuration."""
     if result.code:
         return apis.CreatableTopicResult(
-            name=topic.name, error_code=result.code, error_message=error_text(result.reason), configs=None
+            name=topic.name, error_code=result.code, error_message=truncated_error_message(result.reason), configs=None
         )
     return apis.CreatableTopicResult(
         name=topic.name,
@@ -87,7 +87,7 @@ def _creation_result(
         error_message=None,
         num_partitions=result.partitions,
         replication_factor=result.replication_factor,
-        configs=configurations.for_topic(topic),
+        configs=configurations.effective_configs_for_topic(topic),
     )
 
 
@@ -101,7 +101,7 @@ async def create_topics(
     count = await count_in_steps(map(attrgetter("name"), request.topics))
     async for topic in iter_yielding(request.topics):
         try:
-            check_count(cluster, len(count), "topics")
+            check_request_item_limit(cluster, len(count), "topics")
             if count[topic.name] > 1:
                 raise errors.InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
             wanted.append(await _parse_new_topic(topic))
@@ -145,7 +145,9 @@ def _existing_topic_result(cluster: ClusterView, result: m.TopicResult) -> m.Top
 
 
 def _creation_error_result(name: str, error: errors.KafkaError) -> apis.CreatableTopicResult:
-    return apis.CreatableTopicResult(name=name, error_code=error.code, error_message=error_text(error), configs=None)
+    return apis.CreatableTopicResult(
+        name=name, error_code=error.code, error_message=truncated_error_message(error), configs=None
+    )
 
 
 async def delete_topics(
@@ -180,7 +182,7 @@ async def delete_topics(
             async for topic in iter_yielding(going)
         ]
         try:
-            check_count(cluster, len(going), "topics")
+            check_request_item_limit(cluster, len(going), "topics")
             reply, again = await commit_in_chunks(cluster, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
         except errors.KafkaError as error:
             async for response in iter_yielding(going):
@@ -189,7 +191,7 @@ async def delete_topics(
             async for response, result, topic in iter_yielding(zip(going, reply.results, present, strict=True)):
                 if again and topic is not None and result.code in _GONE:
                     result = m.TopicResult(name=topic.name, topic_id=topic.topic_id)
-                response.error_code, response.error_message = result.code, error_text(result.reason)
+                response.error_code, response.error_message = result.code, truncated_error_message(result.reason)
                 response.name = result.name or response.name
                 response.topic_id = result.topic_id or response.topic_id
     if exchange.header.api_version < 6:
@@ -201,7 +203,7 @@ async def delete_topics(
 def _set_error(
     response: apis.DeletableTopicResult | apis.CreatePartitionsTopicResult, error: errors.KafkaError
 ) -> None:
-    response.error_code, response.error_message = error.code, error_text(error)
+    response.error_code, response.error_message = error.code, truncated_error_message(error)
 
 
 async def create_partitions(
@@ -227,7 +229,7 @@ async def create_partitions(
             growing.append(m.GrowTopic(name=topic.name, count=topic.count, assignments=assignments))
     if growing:
         try:
-            check_count(cluster, len(growing), "topics")
+            check_request_item_limit(cluster, len(growing), "topics")
             message = m.CreatePartitions(topics=growing, validate_only=request.validate_only)
             smaller = {
                 grow.name async for grow in iter_yielding(growing) if _partition_count(cluster, grow.name) < grow.count
@@ -241,7 +243,7 @@ async def create_partitions(
                 if again and grow.name in smaller and _partition_count(cluster, grow.name) == grow.count:
                     continue  # grown by the first attempt, whose answer was lost with the controller
                 failed = results[grow.name]
-                failed.error_code, failed.error_message = outcome.code, error_text(outcome.reason)
+                failed.error_code, failed.error_message = outcome.code, truncated_error_message(outcome.reason)
             if not request.validate_only:
                 await wait_for_local_leaders(
                     cluster,

@@ -8,14 +8,14 @@ from logeion.wire.codec import encode_response_in_steps
 
 from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
-from ...rules.topic_names import INTERNAL_TOPICS, check_name
+from ...rules.topic_names import INTERNAL_TOPICS, validate_topic_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Permissions
 from ..core.brokers import advertised_controller_id, broker_endpoints, is_broker_alive
-from ..core.pace import iter_yielding, run_steps, sort_in_steps
+from ..core.pace import iter_yielding, run_generator_time_sliced, sort_in_steps
 from ..core.requests import (
     Deadline,
-    check_count,
+    check_request_item_limit,
     commit_in_chunks,
     max_items_per_request,
     wait_for_eligible_broker,
@@ -40,7 +40,7 @@ MOST_PARTITIONS = 2000
 def _missing_topic_error_code(name: str) -> int:
     """The error code for a name without a topic: the name is invalid, or the topic is unknown."""
     try:
-        check_name(name)
+        validate_topic_name(name)
     except errors.InvalidTopicError as error:
         return error.code
     return errors.UnknownTopicOrPartitionError.code
@@ -108,7 +108,7 @@ async def _auto_create_topics(cluster: ClusterView, names: list[str]) -> dict[st
     deadline = Deadline(CREATION_S)
     failed: dict[str, int] = {}
     try:
-        check_count(cluster, len(names), "topics")
+        check_request_item_limit(cluster, len(names), "topics")
         await wait_for_eligible_broker(cluster, deadline)
         message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in iter_yielding(names)])
         reply, _ = await commit_in_chunks(cluster, message, ["topics"], m.TopicsChanged, deadline)
@@ -194,7 +194,7 @@ async def handle_metadata(
             rights.authorized_operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
-    frame = await run_steps(encode_response_in_steps(header, response))
+    frame = await run_generator_time_sliced(encode_response_in_steps(header, response))
     if cached and shown == cluster.metadata_cache_key:
         metadata_cache.put(shown, question, frame)
     return frame

@@ -37,11 +37,11 @@ def broker_endpoints(cluster: ClusterView, local: tuple[str, int], *, fenced: bo
 
     This node is listed even before its registration is committed: it answers, so clients can reach it.
     """
-    image, listener = cluster.image, cluster.config.listeners.listener_at_port(local[1]).label
+    image, listener = cluster.image, cluster.config.listeners.listener_at_port(local[1]).effective_name
     found = {
         broker.node: Endpoint(broker.node, *address, broker.rack)
         for broker in image.brokers.values()
-        if (fenced or broker.node not in image.fenced) and (address := broker.address(listener)) is not None
+        if (fenced or broker.node not in image.fenced) and (address := broker.listener_address(listener)) is not None
     }
     found[cluster.node] = own_endpoint(cluster, local)
     return [found[node] for node in sorted(found)]

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from logeion.wire import errors
 
 from ... import messages as m
-from ...rules.offsets_topic import partition_of
+from ...rules.offsets_topic import partition_for_group
 from .brokers import is_broker_alive
 from .requests import Deadline, call_controller, wait_for_local_leaders, wait_until_applied
 
@@ -42,13 +42,13 @@ class CoordinatorTopic:
         """The topic, created when it is first needed. Raises ``KafkaError``."""
         topic = self._cluster.image.topic(self._name)
         if topic is None:
-            await asyncio.wait([self._begin_creating()], timeout=deadline.remaining_s)
+            await asyncio.wait([self._ensure_topic_creation_task()], timeout=deadline.remaining_s)
             topic = self._cluster.image.topic(self._name)
         if topic is None:
             raise errors.CoordinatorNotAvailableError(self._missing)
         return topic
 
-    def _begin_creating(self) -> asyncio.Task[None]:
+    def _ensure_topic_creation_task(self) -> asyncio.Task[None]:
         if self._creating is None:
             self._creating = self._cluster.spawn(self._create_topic())
         return self._creating
@@ -83,7 +83,7 @@ class CoordinatorTopic:
     async def local_partition_for(self, key: str, deadline: Deadline) -> Key:
         """The partition that holds this key; raises ``KafkaError`` unless this node leads it."""
         topic = await self.get_or_create_topic(deadline)
-        return self._require_local_leader(topic, partition_of(key, len(topic.partitions)))
+        return self._require_local_leader(topic, partition_for_group(key, len(topic.partitions)))
 
     async def find_coordinator(self, key: str, deadline: Deadline) -> int:
         """The node that coordinates this key; waits until there is one. Raises ``KafkaError``.
@@ -100,7 +100,7 @@ class CoordinatorTopic:
             not self._refused if topic is None else self._leader_for_key(topic, key) == cluster.node
         ):
             if topic is None:
-                self._begin_creating()
+                self._ensure_topic_creation_task()
             return cluster.node
         await self.get_or_create_topic(deadline)
 
@@ -117,13 +117,13 @@ class CoordinatorTopic:
 
     @staticmethod
     def _leader_for_key(topic: Topic, key: str) -> int:
-        return topic.partitions[partition_of(key, len(topic.partitions))].leader
+        return topic.partitions[partition_for_group(key, len(topic.partitions))].leader
 
     def coordinator_node(self, topic: Topic, key: str) -> int:
         """The node that coordinates this key: the leader of its partition."""
         node = self._leader_for_key(topic, key)
         if not is_broker_alive(self._cluster, node):
-            number = partition_of(key, len(topic.partitions))
+            number = partition_for_group(key, len(topic.partitions))
             raise errors.CoordinatorNotAvailableError(f"{self._name}-{number} has no leader")
         return node
 

@@ -81,7 +81,7 @@ def iter_yielding(items: Iterable[T]) -> AsyncIterator[T]:
     return _Paced(items)
 
 
-async def run_steps(steps: Generator[object, None, T]) -> T:
+async def run_generator_time_sliced(steps: Generator[object, None, T]) -> T:
     """The result of a generator that yields wherever it can rest."""
     pace = _current.get() or start_time_slicing()
     try:

@@ -51,7 +51,7 @@ TOGETHER = 64
 REASON_MAX = 1_000
 
 
-def error_text(reason: object) -> str | None:
+def truncated_error_message(reason: object) -> str | None:
     """The text of an error for a response, cut to ``REASON_MAX``; None if it is empty."""
     text = str(reason)
     return (text if len(text) <= REASON_MAX else text[:REASON_MAX] + "…") or None
@@ -99,7 +99,7 @@ def max_items_per_request(config: Config) -> int:
     return max(config.limits.partitions, NAMED_MIN)
 
 
-def check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
+def check_request_item_limit(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
     """Raise PolicyViolationError for more than ``most`` items in one request; by default, than the cluster can have."""
     most = most or cluster.config.limits.partitions
     if count > most:
@@ -167,14 +167,15 @@ async def wait_until_applied(cluster: ClusterView, committed: int, deadline: Dea
 
     Raises RequestTimedOutError.
     """
-    if not await cluster.wait_applied(committed, deadline.remaining_s):
+    if not await cluster.wait_for_metadata_offset(committed, deadline.remaining_s):
         raise errors.RequestTimedOutError("the change is committed but not yet visible on this node")
 
 
 async def wait_for_eligible_broker(cluster: ClusterView, deadline: Deadline) -> None:
     """Wait a little for a broker that may lead: a starting node takes clients before the controller lets it in."""
     await cluster.wait_until(
-        lambda: any(map(cluster.image.is_eligible, cluster.image.brokers)), min(BROKER_S, deadline.remaining_s / 2)
+        lambda: any(map(cluster.image.is_eligible_for_isr, cluster.image.brokers)),
+        min(BROKER_S, deadline.remaining_s / 2),
     )
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from logeion.wire.errors import for_code
-from logeion.wire.receipts import is_receipt
+from logeion.wire.receipts import is_receipt_group
 from logeion.wire.schema.groups import HiddenReaders
 
 from ... import messages as m
-from ...rules.consumer_protocol import read_assignment
+from ...rules.consumer_protocol import decode_assignment
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import DESCRIBE, GROUP, TOPIC, WRITE, Permissions
 from ..core.pace import iter_yielding
@@ -37,7 +37,7 @@ async def find_hidden_readers(
     hidden = [
         entry
         async for entry in iter_yielding(entries)
-        if not is_receipt(entry.group) and not rights.allows(DESCRIBE, GROUP, entry.group)
+        if not is_receipt_group(entry.group) and not rights.allows(DESCRIBE, GROUP, entry.group)
     ]
     active = [entry async for entry in iter_yielding(hidden) if not entry.idle]
     if len(hidden) - len(active) > IDLE_MAX:
@@ -45,13 +45,13 @@ async def find_hidden_readers(
         async for row in iter_yielding(rows.values()):
             row.idle = True
 
-    async def mark_topics(entry: m.GroupEntry) -> None:
+    async def mark_topics_read_by_group(entry: m.GroupEntry) -> None:
         async for topic in iter_yielding(await _find_group_topics(cluster, groups, entry.group, deadline)):
             if topic in rows:
                 rows[topic].idle |= entry.idle
                 rows[topic].active |= not entry.idle
 
-    await map_concurrently(hidden, mark_topics)
+    await map_concurrently(hidden, mark_topics_read_by_group)
     return list(rows.values())
 
 
@@ -66,7 +66,7 @@ async def _find_group_topics(cluster: ClusterView, groups: Groups, name: str, de
         ids.update(topic.topic_id for topic in member.owned)
         if group.protocol_type == "consumer" and len(member.assignment) <= ASSIGNMENT_MAX:
             with suppress(ValueError):
-                names.update(topic for topic, _ in read_assignment(member.assignment).partitions)
+                names.update(topic for topic, _ in decode_assignment(member.assignment).partitions)
     if group.group_type != "share":
         fetched = await groups.query_coordinator_or_index(name, m.FetchOffsets(group=name), m.OffsetsFetched, deadline)
         if fetched.code:

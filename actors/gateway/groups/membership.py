@@ -51,7 +51,7 @@ def _check_group_id(group: str) -> None:
         raise errors.InvalidGroupIdError("a group's id is empty")
 
 
-def _check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
+def _check_request_item_limit(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
     """The Coordinator decides a request in one step, in a worker that it shares with partitions."""
     if count > (most := most or max_items_per_request(cluster.config)):
         error = errors.InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
@@ -60,7 +60,7 @@ def _check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> 
         raise error
 
 
-def _check_size(size: int, what: str) -> None:
+def _check_storable_size(size: int, what: str) -> None:
     if size > MOST_BYTES:
         raise errors.UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
 
@@ -97,8 +97,8 @@ async def join_group(
     timeout_s = max(rebalance_ms, request.session_timeout_ms, 0) / 1000 + SLACK_S
     try:
         _check_group_id(request.group_id)
-        _check_count(cluster, len(request.protocols), "protocols", MOST_PROTOCOLS)
-        _check_size(
+        _check_request_item_limit(cluster, len(request.protocols), "protocols", MOST_PROTOCOLS)
+        _check_storable_size(
             sum([len(protocol.name) + len(protocol.metadata) async for protocol in iter_yielding(request.protocols)]),
             "a member's metadata",
         )
@@ -142,8 +142,8 @@ async def sync_group(
     )
     try:
         _check_group_id(request.group_id)
-        _check_count(cluster, len(request.assignments), "assignments")
-        _check_size(
+        _check_request_item_limit(cluster, len(request.assignments), "assignments")
+        _check_storable_size(
             sum([len(assignment.assignment) async for assignment in iter_yielding(request.assignments)]), "assignments"
         )
         synced = await groups.call_coordinator(request.group_id, message, m.GroupSynced, SYNC_S)
@@ -157,7 +157,9 @@ async def sync_group(
     )
 
 
-async def heartbeat(groups: Groups, exchange: Exchange, request: apis.HeartbeatRequest) -> apis.HeartbeatResponse:
+async def handle_heartbeat(
+    groups: Groups, exchange: Exchange, request: apis.HeartbeatRequest
+) -> apis.HeartbeatResponse:
     """Handler of Heartbeat.
 
     While the group's coordinator still loads, the answer is a success, as in Kafka: some clients take
@@ -198,7 +200,7 @@ async def leave_group(
     members: list[apis.MemberResponse] = []
     try:
         _check_group_id(request.group_id)
-        _check_count(cluster, len(leaving), "members")
+        _check_request_item_limit(cluster, len(leaving), "members")
         for piece in await _chunk_leaving_members(leaving):
             message = m.LeaveGroup(group=request.group_id, members=piece)
             left = await groups.call_coordinator(request.group_id, message, m.GroupLeft, ANSWER_S)
@@ -230,10 +232,10 @@ async def _chunk_leaving_members(leaving: list[m.LeavingMember]) -> list[list[m.
     return pieces
 
 
-async def check_subscription(cluster: ClusterView, topics: list[str]) -> None:
+async def check_subscription_size(cluster: ClusterView, topics: list[str]) -> None:
     """Raises ``KafkaError`` if a member's topics could not be stored."""
-    _check_count(cluster, len(topics), "topics")
-    _check_size(sum([len(name) async for name in iter_yielding(topics)]), "a subscription")
+    _check_request_item_limit(cluster, len(topics), "topics")
+    _check_storable_size(sum([len(name) async for name in iter_yielding(topics)]), "a subscription")
 
 
 async def heartbeat_assignment(topics: list[m.TopicPartitions] | None) -> apis.ConsumerGroupHeartbeatAssignment | None:
@@ -278,8 +280,8 @@ async def consumer_group_heartbeat(
         _check_group_id(request.group_id)
         if not request.member_id and exchange.header.api_version > 0:
             raise errors.InvalidRequestError("from version 1 on, a member must give its own id")
-        await check_subscription(cluster, request.subscribed_topic_names or [])
-        _check_count(
+        await check_subscription_size(cluster, request.subscribed_topic_names or [])
+        _check_request_item_limit(
             cluster, sum([len(topic.partitions) or 1 async for topic in iter_yielding(owned or ())]), "partitions"
         )
         answer = await groups.call_coordinator(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)

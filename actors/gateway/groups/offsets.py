@@ -60,7 +60,7 @@ class ValidOffsets:
         self._rows: list[Row] = []
         self._size = 0
 
-    async def add(
+    async def add_topic_offsets(
         self,
         name: str,
         topic_id: str,
@@ -75,7 +75,9 @@ class ValidOffsets:
                 row.error_code = error.code
             return
         # A mirror moves back only offsets without a leader epoch. So each other commit in a copy gets the present one.
-        stamps = not self._by_mirror and self._cluster.image.configs_of("topic", topic.name).get(MARK, "") not in (
+        stamps = not self._by_mirror and self._cluster.image.config_overrides("topic", topic.name).get(
+            MARK, ""
+        ) not in (
             "",
             RESTORE,
         )
@@ -130,7 +132,7 @@ async def offset_commit(
         response.topics.append(
             apis.OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows)
         )
-        await commit.add(asked.name, asked.topic_id, asked.partitions, rows)
+        await commit.add_topic_offsets(asked.name, asked.topic_id, asked.partitions, rows)
     try:
         message = m.CommitOffsets(
             group=request.group_id,
@@ -158,7 +160,7 @@ async def offset_fetch(
     An error that would stall a consumer of librdkafka is raised, which closes the connection. librdkafka then looks up
     the coordinator, and asks again. Other clients need the error code for that.
     """
-    response = await _fetch_response(cluster, groups, request, exchange.header.api_version)
+    response = await _build_offset_fetch_response(cluster, groups, request, exchange.header.api_version)
     # A consumer asks about one group, and names its partitions.
     code = response.groups[0].error_code if response.groups else response.error_code
     topics = request.groups[0].topics if request.groups else request.topics
@@ -167,7 +169,7 @@ async def offset_fetch(
     return response
 
 
-async def _fetch_response(
+async def _build_offset_fetch_response(
     cluster: ClusterView, groups: Groups, request: apis.OffsetFetchRequest, version: int
 ) -> apis.OffsetFetchResponse:
     deadline = Deadline(TIMEOUT_S)

@@ -23,7 +23,7 @@ from logeion.wire.errors import (
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
 from ...lanes.pool import LanePool
-from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
+from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket_name, group_index_socket_name
 from ...runtime.cluster.waiters import Waiters
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, check_reply_type, to_kafka_error
@@ -96,7 +96,7 @@ class Groups(CoordinatorTopic):
 
     @cached_property
     def _lane_pool(self) -> LanePool[Site]:
-        return LanePool(self._cluster.loop, self._dial, on_closed=self._on_lane_closed)
+        return LanePool(self._cluster.loop, self._open_lane_or_back_off, on_closed=self._on_lane_closed)
 
     @property
     def running_groups(self) -> list[str]:
@@ -110,7 +110,7 @@ class Groups(CoordinatorTopic):
         match message:
             case m.CoordinatorRunning(group=group):
                 self._failed.pop(group, None)
-                self._on_actor_started(group, message.incarnation, coordinator_socket(group))
+                self._on_actor_started(group, message.incarnation, coordinator_socket_name(group))
                 self._start_waiters.notify_changed([group])
             case m.CoordinatorStopped(group=group):
                 self._on_actor_ended(group, message.incarnation)
@@ -119,7 +119,7 @@ class Groups(CoordinatorTopic):
                     self._start_waiters.notify_changed([group])
             case m.IndexRunning():
                 key = (message.topic_id, message.partition)
-                self._on_actor_started(key, message.incarnation, index_socket(*key))
+                self._on_actor_started(key, message.incarnation, group_index_socket_name(*key))
             case m.IndexStopped():
                 self._on_actor_ended((message.topic_id, message.partition), message.incarnation)
         self._cluster.notify_changed()
@@ -143,7 +143,7 @@ class Groups(CoordinatorTopic):
         except LaneError:
             return None
 
-    async def _dial(self, site: Site) -> Lane:
+    async def _open_lane_or_back_off(self, site: Site) -> Lane:
         """Open the lane, or fail after a pause: Node keeps naming an actor until it learns that the actor has ended.
 
         The waiting requests share the pause, so they keep their order. Node's news of the end cancels it.
@@ -167,10 +167,10 @@ class Groups(CoordinatorTopic):
     def _on_lane_closed(self, site: Site) -> None:
         """Forget a Coordinator whose lane has closed: most likely it has ended, and Node will name the next one."""
         if isinstance(site.key, str):
-            self._forget_site(site)
+            self._forget_actor_address(site)
         self._cluster.notify_changed()
 
-    def _forget_site(self, site: Site) -> None:
+    def _forget_actor_address(self, site: Site) -> None:
         if self._sites.get(site.key) is site:
             del self._sites[site.key]
 
@@ -190,7 +190,7 @@ class Groups(CoordinatorTopic):
         while True:
             site, lane = await self._connect_to_coordinator(group, deadline)
             try:
-                return check_reply_type(await self._request(lane, message, timeout_s), expected)
+                return check_reply_type(await self._send_request(lane, message, timeout_s), expected)
             except RefusedError as refused:
                 if refused.code != NotCoordinatorError.code:
                     raise to_kafka_error(refused, COORDINATOR) from refused
@@ -198,9 +198,9 @@ class Groups(CoordinatorTopic):
             except LaneError as error:
                 raise to_kafka_error(error, COORDINATOR) from error
 
-    async def _request(self, lane: Lane, message: m.Message, timeout_s: float) -> m.AnyMessage:
+    async def _send_request(self, lane: Lane, message: m.Message, timeout_s: float) -> m.AnyMessage:
         if isinstance(message, PROMPT):
-            return await self._cluster.suspicion.request(lane, message, timeout_s=timeout_s)
+            return await self._cluster.suspicion.request_with_hang_detection(lane, message, timeout_s=timeout_s)
         return await lane.request(message, timeout_s=timeout_s)
 
     async def _connect_to_coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
@@ -212,15 +212,15 @@ class Groups(CoordinatorTopic):
             if (site := self._running_coordinator(group)) is not None:
                 if (lane := await self._get_or_dial_lane(site)) is not None:
                     return site, lane
-                self._forget_site(site)
+                self._forget_actor_address(site)
             self._failed.pop(group, None)
             cluster.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
-            await self._wait_for_start(group, deadline)
+            await self._wait_for_coordinator_start(group, deadline)
             if group in self._failed:
                 raise CoordinatorNotAvailableError(f"the coordinator of {group} cannot start: {self._failed[group]}")
         raise CoordinatorLoadInProgressError(f"the coordinator of {group} is starting")
 
-    async def _wait_for_start(self, group: str, deadline: Deadline) -> None:
+    async def _wait_for_coordinator_start(self, group: str, deadline: Deadline) -> None:
         """Thousands of groups may wait after a failover. So a start wakes only its own group's requests."""
         self._waiting += 1
         remind_s = max(REMIND_S, self._waiting / REMINDERS_PER_S)
@@ -244,7 +244,7 @@ class Groups(CoordinatorTopic):
         """The answer to a reading request, from the group's Coordinator if one runs, otherwise from the group index."""
         if (lane := await self._get_or_dial_lane(self._running_coordinator(group))) is not None:
             try:
-                return check_reply_type(await self._request(lane, message, deadline.remaining_s), expected)
+                return check_reply_type(await self._send_request(lane, message, deadline.remaining_s), expected)
             except RefusedError as refused:
                 if refused.code != NotCoordinatorError.code:
                     raise to_kafka_error(refused, COORDINATOR) from refused
@@ -252,7 +252,9 @@ class Groups(CoordinatorTopic):
                 log.debug("the coordinator of %s has ended; the group index answers instead", group)
             except LaneError as error:
                 raise to_kafka_error(error, COORDINATOR) from error
-        return await self.query_index(await self.local_partition_for(group, deadline), message, expected, deadline)
+        return await self.query_group_index(
+            await self.local_partition_for(group, deadline), message, expected, deadline
+        )
 
     async def fetch_committed_offsets(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
         """The group's committed offsets, with every commit that was acknowledged before this call.
@@ -267,7 +269,7 @@ class Groups(CoordinatorTopic):
             began = self._cluster.loop.time()
             epoch = await self._coordinator_epoch(message.group, deadline)
             answer = await self._read_offsets_once(message, deadline)
-            if not await self._cluster.confirmation.confirm(deadline.remaining_s, began=began):
+            if not await self._cluster.confirmation.wait_for_confirmation(deadline.remaining_s, began=began):
                 raise CoordinatorNotAvailableError("this node cannot confirm that it still coordinates the group")
             if await self._coordinator_epoch(message.group, deadline) == epoch:
                 return answer
@@ -281,7 +283,9 @@ class Groups(CoordinatorTopic):
                 return await self.call_coordinator(message.group, message, m.OffsetsFetched, deadline.remaining_s)
             return await self.query_coordinator_or_index(message.group, message, m.OffsetsFetched, deadline)
         except CoordinatorNotAvailableError as error:
-            if isinstance(error.__cause__, LaneTimeout) and await self._cluster.confirmation.confirm(CONFIRM_S):
+            if isinstance(error.__cause__, LaneTimeout) and await self._cluster.confirmation.wait_for_confirmation(
+                CONFIRM_S
+            ):
                 raise CoordinatorLoadInProgressError("the coordinator did not answer in time") from error
             raise
 
@@ -289,7 +293,7 @@ class Groups(CoordinatorTopic):
         state = self._cluster.image.partition(*await self.local_partition_for(group, deadline))
         return -1 if state is None else state.leader_epoch
 
-    async def query_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+    async def query_group_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
         """The answer of this partition's group index; waits while the index restarts. Raises ``KafkaError``."""
         while deadline.remaining_s:
             if not await self._cluster.wait_until(lambda: key in self._sites, deadline.remaining_s):
@@ -301,7 +305,9 @@ class Groups(CoordinatorTopic):
                 await asyncio.sleep(RETRY_S)
                 continue
             try:
-                return check_reply_type(await self._request(lane, message, max(0.05, deadline.remaining_s)), expected)
+                return check_reply_type(
+                    await self._send_request(lane, message, max(0.05, deadline.remaining_s)), expected
+                )
             except LaneClosed:
                 continue
             except LaneError as error:
@@ -323,7 +329,7 @@ class Groups(CoordinatorTopic):
         for key in keys:
             page: m.ListGroups | None = message
             while page is not None:
-                listed = await self.query_index(key, page, m.GroupsListed, deadline)
+                listed = await self.query_group_index(key, page, m.GroupsListed, deadline)
                 entries.update((entry.group, entry) for entry in listed.groups)
                 page = m.ListGroups(after=listed.groups[-1].group) if listed.more else None
 
@@ -331,7 +337,7 @@ class Groups(CoordinatorTopic):
             if (lane := await self._get_or_dial_lane(self._running_coordinator(group))) is None:
                 return
             try:
-                reply = await self._request(lane, message, max(0.05, deadline.remaining_s))
+                reply = await self._send_request(lane, message, max(0.05, deadline.remaining_s))
             except LaneError:
                 return  # the entry of the index stays
             if isinstance(reply, m.GroupsListed):

@@ -20,15 +20,15 @@ from logeion.wire.codec import (
     API_VERSIONS,
     RequestHeader,
     decode_request,
+    encode_api_versions_error,
     encode_response,
     parse_header,
-    unsupported_api_versions,
 )
 from logeion.wire.errors import LogeionError, WireError
 
 from ...component import Component
 from ...lanes.new_connection import NewConnection
-from ...lanes.tls import format_tls_error, listener_context
+from ...lanes.tls import format_tls_error, listener_ssl_context
 from ...settings.listeners import ANONYMOUS, Listener
 from .connection import Clients
 from .identities import Identities
@@ -83,7 +83,7 @@ class Applicant:
                 if self._listener.uses_sasl:
                     await self._run_sasl_exchange()
                 else:
-                    await self._read_certificate()
+                    await self._set_principal_from_certificate()
                 # This raises if the client has left meanwhile.
                 self.connection.sock.getpeername()
             return True
@@ -98,9 +98,9 @@ class Applicant:
             self.complaint = f"TLS failed: {format_tls_error(error)}"
         except OSError:
             # Some clients hang up as soon as their token is refused.
-            self._clients.failed_logins[self._listener.label] += bool(self.complaint)
+            self._clients.failed_logins[self._listener.effective_name] += bool(self.complaint)
             return False
-        self._clients.failed_logins[self._listener.label] += 1
+        self._clients.failed_logins[self._listener.effective_name] += 1
         await self.connection.drain_before_close()
         return False
 
@@ -114,10 +114,10 @@ class Applicant:
             raise ConnectionResetError("the client sent nothing")
         if not first.startswith(_TLS_HANDSHAKE):
             raise self._wrong_protocol_error("the client does not use TLS")
-        context = listener_context(self._cluster.config, self._listener)
-        await self.connection.begin_tls(context, thread=self._identities.first_thread)
+        context = listener_ssl_context(self._cluster.config, self._listener)
+        await self.connection.run_tls_handshake(context, thread=self._identities.first_thread)
 
-    async def _read_certificate(self) -> None:
+    async def _set_principal_from_certificate(self) -> None:
         assert isinstance(self.connection.sock, ssl.SSLSocket)
         certificate = self.connection.sock.getpeercert(binary_form=True)
         if certificate is None:
@@ -170,18 +170,18 @@ class Applicant:
         if key not in (API_VERSIONS, HANDSHAKE, AUTHENTICATE):
             raise self._wrong_protocol_error("the client does not use SASL")
         if key == API_VERSIONS and not 0 <= header.api_version <= APIS[key].max_version:
-            return unsupported_api_versions(header.correlation_id)
+            return encode_api_versions_error(header.correlation_id)
         request: Any = decode_request(header, memoryview(frame))
         if key == API_VERSIONS:
             self.is_librdkafka = is_from_librdkafka(request)
             return encode_response(header, gateway_versions_response(self._clients, header, request))
         if key == HANDSHAKE:
-            return encode_response(header, session.handshake(request.mechanism))
-        return encode_response(header, await session.authenticate(request.auth_bytes))
+            return encode_response(header, session.handle_sasl_handshake(request.mechanism))
+        return encode_response(header, await session.handle_sasl_authenticate(request.auth_bytes))
 
     async def _answer_raw_sasl_token(self, session: SaslSession, message: bytes) -> None:
         """After version 0 of SaslHandshake, messages have only a length, and a refusal only closes the connection."""
-        answer = (await session.authenticate(message)).auth_bytes
+        answer = (await session.handle_sasl_authenticate(message)).auth_bytes
         if not session.failure:
             await self.connection.write(len(answer).to_bytes(4) + answer)
 
@@ -213,7 +213,7 @@ class Authentication(Component):
             self._cluster.limit_reports.report_refusal(
                 "limits.handshakes", f"a gateway has {most:,} unfinished handshakes"
             )
-            self._remove_applicant(oldest)
+            self._remove_pending_handshake(oldest)
             task.cancel()
         applicant = Applicant(self._clients, self._identities, listener, sock, peer)
         task = self._waiting.setdefault(peer[0], {})[applicant] = self.spawn(self._authenticate(applicant))
@@ -228,7 +228,7 @@ class Authentication(Component):
             log.exception("the handshake with %s failed", applicant.peer[0])
             return False
 
-    def _remove_applicant(self, applicant: Applicant) -> None:
+    def _remove_pending_handshake(self, applicant: Applicant) -> None:
         mates = self._waiting.get(applicant.peer[0], {})
         if mates.pop(applicant, None) is not None:
             self._count -= 1
@@ -236,7 +236,7 @@ class Authentication(Component):
                 del self._waiting[applicant.peer[0]]
 
     def _on_handshakes_done(self, applicant: Applicant, task: asyncio.Task[bool]) -> None:
-        self._remove_applicant(applicant)
+        self._remove_pending_handshake(applicant)
         if not task.cancelled() and task.result():
             self._on_admitted(applicant)
         else:

@@ -25,10 +25,10 @@ from logeion.wire.codec import (
     RequestHeader,
     decode_request_in_steps,
     decode_small_request,
+    encode_api_versions_error,
     encode_response,
     encode_response_in_steps,
     parse_header,
-    unsupported_api_versions,
 )
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
 from logeion.wire.integers import int32_at
@@ -41,8 +41,8 @@ from ...lanes.tasks import spawn
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import EVERYTHING, Permissions
 from ...settings.listeners import ANONYMOUS, Listener
-from ..core.pace import SMALL, run_steps, start_time_slicing
-from .client_trace import trace_client
+from ..core.pace import SMALL, run_generator_time_sliced, start_time_slicing
+from .client_trace import trace_client_message
 from .load import Load
 from .node_limits import NodeLimits
 from .throttle import PRODUCE, Throttle
@@ -188,9 +188,11 @@ class Clients:
         # Is called with each connection that has closed.
         self.on_lost: Callable[[Connection], object] = lambda connection: None
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
-        self.load: Load = Load(cluster.config.memory_budget().request_bytes, cluster.limit_reports)
+        self.load: Load = Load(cluster.config.memory_budget().max_in_flight_request_bytes, cluster.limit_reports)
         self.limits: NodeLimits = NodeLimits(cluster)
-        self.failed_logins: dict[str, int] = {listener.label: 0 for listener in cluster.config.listeners.all()}
+        self.failed_logins: dict[str, int] = {
+            listener.effective_name: 0 for listener in cluster.config.listeners.all_listeners()
+        }
 
     def close(self) -> None:
         """Forget the work that waits for a later turn."""
@@ -244,7 +246,7 @@ class Connection(Responder):
         self._in_flight = 0
         self._frame_max = limits.frame_bytes
         self._bytes_max = cluster.config.memory_budget().connection_request_bytes
-        self._memory_part: float = self._bytes_max / cluster.config.memory_budget().request_bytes
+        self._memory_part: float = self._bytes_max / cluster.config.memory_budget().max_in_flight_request_bytes
         self._waits_for_memory = False
         self._requests_max = limits.in_flight_requests
         self._task: asyncio.Task[None] | None = None
@@ -351,7 +353,7 @@ class Connection(Responder):
             return
         self.client_id = header.client_id
         if taps.on:
-            trace_client("in", self.peer, header, size)
+            trace_client_message("in", self.peer, header, size)
         exchange = Exchange(self, header, frame, size)
         exchange.in_reserve = self._load.add_request_bytes(size)
         frame.owner = exchange
@@ -372,7 +374,7 @@ class Connection(Responder):
         at_limit = self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
         if at_limit != self._at_limit:
             self._at_limit = at_limit
-            self._report_limit()
+            self._report_in_flight_limit()
         busy = self._starting or at_limit
         if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
@@ -386,7 +388,7 @@ class Connection(Responder):
                 self._load.remove_waiter(self._apply_backpressure)
             self._stream.resume_reading()
 
-    def _report_limit(self) -> None:
+    def _report_in_flight_limit(self) -> None:
         reports = self.cluster.limit_reports
         if not self._at_limit:
             reports.end_wait(self)
@@ -420,16 +422,16 @@ class Connection(Responder):
             self.close(f"API {header.api_key} is not served")
             return
         if header.api_key == API_VERSIONS and not _is_supported_version(header):
-            self._stream.write(unsupported_api_versions(header.correlation_id))
+            self._stream.write(encode_api_versions_error(header.correlation_id))
             self._finish_exchange(exchange)
             return
         if exchange.size > COPIED_MAX and header.api_key not in (PRODUCE, COPY_RECORDS):
-            self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
+            self._close_on_bad_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
             return
         try:
             request = exchange.request = _decode_request_if_small(exchange, handler)
         except WireError as error:
-            self._refuse_request(header, error)
+            self._close_on_bad_request(header, error)
             return
         if self.cluster.cut_off_from and not _is_served_while_cut_off(header, request):
             self.close("the node is cut off")
@@ -450,7 +452,7 @@ class Connection(Responder):
             log.error("the handler of a request from %s has failed", self.peer, exc_info=error)
             self.close("the request's handler has failed")
 
-    def _refuse_request(self, header: RequestHeader, cause: object) -> None:
+    def _close_on_bad_request(self, header: RequestHeader, cause: object) -> None:
         self.close_with_warning(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")
 
     def with_cpu_accounting(self, work: Awaitable[Any]) -> Awaitable[Any]:
@@ -462,9 +464,9 @@ class Connection(Responder):
         if exchange.request is None:
             steps = decode_request_in_steps(exchange.header, exchange.frame.view[PREFIX:])
             try:
-                exchange.request = await self.with_cpu_accounting(run_steps(steps))
+                exchange.request = await self.with_cpu_accounting(run_generator_time_sliced(steps))
             except WireError as error:
-                self._refuse_request(exchange.header, error)
+                self._close_on_bad_request(exchange.header, error)
                 return
         header = exchange.header
         if isinstance(handler, Direct):
@@ -519,7 +521,7 @@ class Connection(Responder):
                 self._on_encode_error(exchange.header, error)
                 return
             if taps.on and response:
-                trace_client("out", self.peer, exchange.header, sum(map(len, response)))
+                trace_client_message("out", self.peer, exchange.header, sum(map(len, response)))
             buffers += response
             self._finish_exchange(exchange)
             if on_sent is not None:
@@ -535,13 +537,13 @@ class Connection(Responder):
             return True
         # Freeing a large request takes a step, and freeing its response another.
         exchange.request = None
-        self._encoding = spawn(self.cluster.loop, self._encode_rest(exchange.header, steps))
+        self._encoding = spawn(self.cluster.loop, self._finish_encoding_response(exchange.header, steps))
         return False
 
-    async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
+    async def _finish_encoding_response(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
         start_time_slicing()
         try:
-            await self.with_cpu_accounting(run_steps(steps))
+            await self.with_cpu_accounting(run_generator_time_sliced(steps))
         except EncodeError as error:
             self._on_encode_error(header, error)
             return

@@ -29,9 +29,9 @@ class ConsolePort(Component):
         super().__init__(cluster.loop)
         self._on_client = on_client
         path = socket_path(cluster.data_dir / "run", m.CONSOLE)
-        self._acceptor = Acceptor(cluster.loop, path, self._accept, tls=cluster.system.cluster_tls())
+        self._acceptor = Acceptor(cluster.loop, path, self._on_connection, tls=cluster.system.cluster_tls())
 
-    def _accept(self, sock: socket.socket, target: str) -> None:
+    def _on_connection(self, sock: socket.socket, target: str) -> None:
         self.spawn(self._read_client_identity(NewConnection(self.loop, sock)))
 
     async def _read_client_identity(self, connection: NewConnection) -> None:

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from logeion.wire.errors import ConfigError
 from logeion.wire.sasl import OAUTHBEARER
 
-from ...lanes.tls import listener_context
+from ...lanes.tls import listener_ssl_context
 from ...settings.config import Config
 from ...settings.listeners import Listener
 from .passwords import Passwords
-from .subjects import PrincipalRule, parse_rules
+from .subjects import PrincipalRule, parse_principal_rules
 
 if TYPE_CHECKING:
     from .tokens import Tokens
@@ -24,10 +24,10 @@ class Identities:
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        listeners = config.listeners.all()
+        listeners = config.listeners.all_listeners()
         for listener in listeners:
             self._validate_listener(listener)
-        self.rules: list[PrincipalRule] = parse_rules(config.tls.principal_rules)
+        self.rules: list[PrincipalRule] = parse_principal_rules(config.tls.principal_rules)
         self.passwords: Passwords = Passwords(config.sasl.users_file)
         self.tokens: Tokens | None = None
         if any(listener.uses_sasl and OAUTHBEARER in self.sasl_mechanisms(listener) for listener in listeners):
@@ -44,7 +44,7 @@ class Identities:
         return listener.mechanisms or self._config.sasl.mechanisms
 
     def _validate_listener(self, listener: Listener) -> None:
-        tls, which = self._config.tls, f"the listener {listener.label}"
+        tls, which = self._config.tls, f"the listener {listener.effective_name}"
         if listener.uses_sasl and not self.sasl_mechanisms(listener):
             raise ConfigError(f"{which} uses SASL, but sasl.mechanisms is empty")
         if not listener.uses_tls:
@@ -53,4 +53,4 @@ class Identities:
             raise ConfigError(f"{which} needs tls.cert_file and tls.key_file; `logeion generate certs` makes them")
         if listener.client_auth != "none" and not tls.ca_file:
             raise ConfigError(f"{which} has client_auth, so tls.ca_file must name the authorities of the clients")
-        listener_context(self._config, listener)
+        listener_ssl_context(self._config, listener)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ...component import Component
-from ...lanes.acceptor import ACCEPTS, accept_tcp
+from ...lanes.acceptor import ACCEPTS, start_accepting_tcp
 from ...messages import ConsoleClient
 from ...runtime.cluster.permissions import EVERYTHING
 from ...runtime.output.log_limit import LogLimit
@@ -45,7 +45,7 @@ class Port(Component):
         self._refuses_until = 0.0
         self._log_limit = LogLimit(cluster.loop.time)
         self._authentication: Authentication | None = None
-        if cluster.config.listeners.secured:
+        if cluster.config.listeners.any_uses_tls_or_sasl:
             from . import authentication
 
             self._authentication = authentication.Authentication(
@@ -54,7 +54,7 @@ class Port(Component):
         for sock in sockets:
             listener = cluster.config.listeners.listener_at_port(sock.getsockname()[1])
             most = ACCEPTS if listener.protocol == "PLAINTEXT" else SECURED_ACCEPTS
-            accept_tcp(self.loop, sock, partial(self._claim_connection_slot, listener), most)
+            start_accepting_tcp(self.loop, sock, partial(self._claim_connection_slot, listener), most)
         self._idle_s = self._limits.idle_ms / 1000
         if self._idle_s:
             self._sweeping = self.call_later(self._idle_s / 4, self._close_idle_connections)
@@ -93,10 +93,10 @@ class Port(Component):
         counts = self._node.node_wide_count(CONNECTIONS), self._node.node_wide_count(host)
         if self._log_limit.should_log(host, "too many"):
             log.warning("connection from %s refused: %d connections are open, %d from this address", host, *counts)
-        self._report_limit(host)
+        self._report_connection_limit(host)
         sock.close()
 
-    def _report_limit(self, host: str) -> None:
+    def _report_connection_limit(self, host: str) -> None:
         """Report the limit with less room. The claims of other Gateways may have taken the rest."""
         of_node, of_address = self._node_connection_limit(), self._address_connection_limit(host)
         node_is_fuller = of_node[1] - self._node.node_wide_count(CONNECTIONS) <= of_address[
@@ -143,7 +143,7 @@ class Port(Component):
     def _open_secured_connection(self, client: Applicant, granted: bool) -> None:
         if not granted:
             client.complaint = "max.connections was reached during its handshake"
-            self._report_limit(client.peer[0])
+            self._report_connection_limit(client.peer[0])
             client.connection.close()
             self._release_address_slot(client)
             return
@@ -154,7 +154,7 @@ class Port(Component):
         connection.is_librdkafka = client.is_librdkafka
         self.connections.add(connection)
 
-    def admit_console(self, sock: socket.socket, client: ConsoleClient) -> None:
+    def serve_console_connection(self, sock: socket.socket, client: ConsoleClient) -> None:
         """Serve a console's connection as one that its user has made to the first listener."""
         local, peer = self._sockets[0].getsockname()[:2], (client.host, 0)
         connection = Connection(
@@ -180,7 +180,7 @@ class Port(Component):
         return self._effective_limit("max.connections", "limits.connections", self._limits.connections)
 
     def _address_connection_limit(self, host: str) -> tuple[str, int]:
-        overrides = self._cluster.image.broker_config(OVERRIDES)
+        overrides = self._cluster.image.dynamic_broker_config(OVERRIDES)
         if overrides and (most := parse_per_ip_limits(overrides).get(normalize_ip(host))) is not None:
             return OVERRIDES, most
         default = self._limits.connections_per_address
@@ -188,7 +188,7 @@ class Port(Component):
 
     def _effective_limit(self, key: str, setting: str, default: int) -> tuple[str, int]:
         """The name and value of the limit that was set while brokers ran, otherwise of the node's setting."""
-        value = self._cluster.image.broker_config(key)
+        value = self._cluster.image.dynamic_broker_config(key)
         return (key, int(value)) if value else (setting, default)
 
     def _on_connection_closed(self, connection: Connection) -> None:

@@ -60,28 +60,28 @@ class Load:
         elif size > BULK_BYTES:
             self.bulk_bytes -= size
         if intake.waiting:
-            intake.admit_waiting()
+            intake.admit_waiting_frames()
         self.full = self.bytes >= self.limit
         if (was_full and not self.full) or (reserve_was_full and not self._is_reserve_full()):
             waiting, self._waiting = self._waiting, {}
             for resume in waiting:
-                self.end_wait(resume)
+                self.report_wait_ended(resume)
                 resume()
 
     def add_waiter(self, resume: Callable[[], object]) -> None:
         """Call ``resume`` once, when the memory or its reserve stops being full."""
         self._waiting[resume] = None
-        self.begin_wait(resume)
+        self.report_wait_started(resume)
 
     def remove_waiter(self, resume: Callable[[], object]) -> None:
         """Do not call ``resume`` any more."""
         self._waiting.pop(resume, None)
-        self.end_wait(resume)
+        self.report_wait_ended(resume)
 
-    def begin_wait(self, who: object) -> None:
+    def report_wait_started(self, who: object) -> None:
         """Report that a client waits for room."""
         self._reports.begin_wait(who, SETTING, "the memory for requests in flight is in use")
 
-    def end_wait(self, who: object) -> None:
+    def report_wait_ended(self, who: object) -> None:
         """Report that this wait is over."""
         self._reports.end_wait(who)

@@ -117,7 +117,7 @@ class NodeLimits(Component):
             self._claims.append((limits, done))
             if not self._deciding:
                 self._deciding = True
-                self.spawn(self._decide_claims())
+                self.spawn(self._grant_or_deny_slot_claims())
 
     def _free_slots(self, limits: Limits) -> int:
         return min(most - self.node_wide_count(name) for name, most in limits.items())
@@ -126,7 +126,7 @@ class NodeLimits(Component):
         for name in limits:
             self.adjust_count(name, amount)
 
-    async def _decide_claims(self) -> None:
+    async def _grant_or_deny_slot_claims(self) -> None:
         """Count first, then ask. Of two Gateways that claim the last place, at least one sees the other's count."""
         while self._claims:
             limits, done = self._claims[0]
@@ -191,7 +191,7 @@ class NodeLimits(Component):
     # Lanes
 
     @property
-    def lanes(self) -> list[Lane]:
+    def peer_gateway_lanes(self) -> list[Lane]:
         """The lanes to the node's other Gateways."""
         return list(self._others)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 
-from ...lanes.watched import Watched, read_file
+from ...lanes.watched import Watched, read_configured_file
 from ...settings.container import is_mounted_secret
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class Passwords:
                 scram.Credential, credential.salt, credential.stored_key, credential.server_key, credential.iterations
             )
             return Account(mechanism, credential.salt, credential.iterations, keys)
-        password = (None if stored else self._file.get().get(user)) or secrets.token_hex()
+        password = (None if stored else self._file.get_or_reload().get(user)) or secrets.token_hex()
         salt, iterations = hmac.digest(_SALT_KEY, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
         return Account(mechanism, salt, iterations, lambda: _derive_credential(mechanism, password, salt, iterations))
 
@@ -65,7 +65,7 @@ class Passwords:
         secret = (
             b"".join(credential.stored_key for credential in stored.values())
             if stored
-            else self._file.get().get(user, "").encode()
+            else self._file.get_or_reload().get(user, "").encode()
         )
         return hmac.digest(_SALT_KEY, b"stamp " + secret, "sha256")
 
@@ -80,7 +80,7 @@ def read_users(name: str) -> dict[str, str]:
     """The passwords in this users file; none without a file. Raises ``ConfigError``."""
     if not name:
         return {}
-    return parse_users(read_file("sasl.users_file", name, secret=not is_mounted_secret(name)), name)
+    return parse_users(read_configured_file("sasl.users_file", name, secret=not is_mounted_secret(name)), name)
 
 
 def parse_users(data: bytes, name: str) -> dict[str, str]:

@@ -19,9 +19,9 @@ async def sasl_handshake(
     connection = exchange.connection
     if connection.sasl is None or exchange.header.api_version == 0:
         return apis.SaslHandshakeResponse(error_code=IllegalSaslStateError.code, mechanisms=[])
-    response = connection.sasl.handshake(request.mechanism)
+    response = connection.sasl.handle_sasl_handshake(request.mechanism)
     if connection.sasl.failure:
-        clients.failed_logins[connection.listener.label] += 1
+        clients.failed_logins[connection.listener.effective_name] += 1
         clients.cluster.loop.call_soon(connection.close_with_warning, connection.sasl.failure)
     return response
 
@@ -36,8 +36,8 @@ async def sasl_authenticate(
         without = f"this port takes clients without SASL: set security.protocol to {listener.protocol}"
         cause = "the client is authenticated already" if listener.uses_sasl else without
         return apis.SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=cause)
-    response = await connection.sasl.authenticate(request.auth_bytes)
+    response = await connection.sasl.handle_sasl_authenticate(request.auth_bytes)
     if connection.sasl.failure:
-        clients.failed_logins[connection.listener.label] += 1
+        clients.failed_logins[connection.listener.effective_name] += 1
         clients.cluster.loop.call_soon(connection.close_with_warning, connection.sasl.failure)
     return response

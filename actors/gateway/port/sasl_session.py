@@ -68,7 +68,7 @@ class SaslSession:
             return ""
         return f"the SASL session has expired: {self.user!r} did not authenticate again in time"
 
-    def handshake(self, mechanism: str) -> SaslHandshakeResponse:
+    def handle_sasl_handshake(self, mechanism: str) -> SaslHandshakeResponse:
         """Begin an exchange."""
         code = 0
         if self._step is not None:
@@ -85,7 +85,7 @@ class SaslSession:
             )
         return SaslHandshakeResponse(error_code=code, mechanisms=self._offered)
 
-    async def authenticate(self, message: bytes) -> SaslAuthenticateResponse:
+    async def handle_sasl_authenticate(self, message: bytes) -> SaslAuthenticateResponse:
         """Answer the client's next message."""
         step, self._step, self._lifetime_ms = self._step, None, 0
         if step is None:
@@ -99,10 +99,10 @@ class SaslSession:
             who = f" (user {self._claimed[:80]!r})" if self._claimed else ""
             self.failure = f"authentication with {self._mechanism} failed: {error}{who}"
             await asyncio.sleep(REFUSAL_DELAY_S)
-            return SaslAuthenticateResponse(error_code=error.code, error_message=self._refusal_text())
+            return SaslAuthenticateResponse(error_code=error.code, error_message=self._auth_failure_message())
         return SaslAuthenticateResponse(auth_bytes=answer, session_lifetime_ms=self._lifetime_ms)
 
-    def _refusal_text(self) -> str:
+    def _auth_failure_message(self) -> str:
         return _REFUSAL_TEXTS.get(self._mechanism) or (
             f"Authentication failed during {'re-' if self.user else ''}authentication "
             f"due to invalid credentials with SASL mechanism {self._mechanism}"

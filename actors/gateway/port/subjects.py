@@ -23,7 +23,7 @@ class PrincipalRule(NamedTuple):
     replacement: str = ""
     case: str = ""
 
-    def apply(self, subject: str) -> str | None:
+    def map_subject_to_user(self, subject: str) -> str | None:
         """The user's name, or None if the pattern does not match the whole subject."""
         if self.pattern is None:
             return subject
@@ -47,7 +47,7 @@ def _resolve_group_reference(reference: re.Match[str], found: re.Match[str]) -> 
     return escaped or reference[0]
 
 
-def parse_rules(text: str) -> list[PrincipalRule]:
+def parse_principal_rules(text: str) -> list[PrincipalRule]:
     """The rules of ``tls.principal_rules``; raises ``ConfigError``."""
     rules: list[PrincipalRule] = []
     while text or not rules:
@@ -74,7 +74,7 @@ def _compile_java_regex(pattern: str) -> re.Pattern[str]:
 
 def map_subject_to_user(rules: list[PrincipalRule], subject: str) -> str | None:
     """The name that the first matching rule gives; None if no rule matches."""
-    return next((user for rule in rules if (user := rule.apply(subject)) is not None), None)
+    return next((user for rule in rules if (user := rule.map_subject_to_user(subject)) is not None), None)
 
 
 def certificate_subject(certificate: bytes) -> str:

@@ -23,8 +23,8 @@ from logeion.addresses import is_loopback
 from logeion.trust import new_ssl_context
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 
-from ...lanes.tls import load_authorities
-from ...lanes.watched import FILE_MAX, Watched, read_file
+from ...lanes.tls import load_ca_certificates
+from ...lanes.watched import FILE_MAX, Watched, read_configured_file
 from ...settings.listeners import SaslSection
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -70,7 +70,10 @@ class Tokens:
             raise ConfigError("OAUTHBEARER needs the keys that sign tokens: set either sasl.jwks_file or sasl.jwks_url")
         self._settings = settings
         self._keys = (
-            Watched([name], lambda: parse_keys(read_file("sasl.jwks_file", name), f"sasl.jwks_file {name}"))
+            Watched(
+                [name],
+                lambda: parse_jwks_signing_keys(read_configured_file("sasl.jwks_file", name), f"sasl.jwks_file {name}"),
+            )
             if name
             else FetchedKeys(settings)
         )
@@ -78,12 +81,18 @@ class Tokens:
     async def validate_token(self, token: str, thread: Executor) -> Bearer:
         """Raises ``SaslAuthenticationFailedError``, and ``ConnectionError`` while no keys could be fetched yet."""
         loop = asyncio.get_running_loop()
-        wanted = await loop.run_in_executor(thread, key_id, token)
-        keys = self._keys.get() if isinstance(self._keys, Watched) else await self._keys.get(wanted)
-        return await loop.run_in_executor(thread, verify, token, _keys_with_id(keys, wanted), self._settings)
+        wanted = await loop.run_in_executor(thread, unverified_key_id, token)
+        keys = (
+            self._keys.get_or_reload()
+            if isinstance(self._keys, Watched)
+            else await self._keys.get_or_fetch_keys(wanted)
+        )
+        return await loop.run_in_executor(
+            thread, verify_signature_and_claims, token, _keys_with_id(keys, wanted), self._settings
+        )
 
 
-def parse_keys(data: bytes, where: str) -> list[Key]:
+def parse_jwks_signing_keys(data: bytes, where: str) -> list[Key]:
     """The signing keys of a JWKS. Other keys are left out (RFC 7517, section 5). Raises ``ConfigError``."""
     try:
         entries = list(json.loads(data)["keys"])
@@ -103,7 +112,7 @@ def parse_keys(data: bytes, where: str) -> list[Key]:
     return keys
 
 
-def key_id(token: str) -> str | None:
+def unverified_key_id(token: str) -> str | None:
     """The id of the key that the token claims to be signed with."""
     try:
         return jwt.get_unverified_header(token).get("kid")
@@ -111,7 +120,7 @@ def key_id(token: str) -> str | None:
         raise SaslAuthenticationFailedError("the token is no JWT") from None
 
 
-def verify(token: str, keys: list[Key], settings: SaslSection) -> Bearer:
+def verify_signature_and_claims(token: str, keys: list[Key], settings: SaslSection) -> Bearer:
     """Check the signature and the claims. No error quotes the token."""
     for key in keys:
         try:
@@ -164,7 +173,7 @@ class FetchedKeys:
         self._fetching: asyncio.Future[None] | None = None
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="jwks")
 
-    async def get(self, wanted: str | None) -> list[Key]:
+    async def get_or_fetch_keys(self, wanted: str | None) -> list[Key]:
         """The keys, fetched first if they are old or lack the wanted id."""
         lacks = not _keys_with_id(self._keys, wanted)
         # The provider may have published the key just after the last fetch. So the token waits for the next fetch.
@@ -174,7 +183,7 @@ class FetchedKeys:
         age = time.monotonic() - self._tried
         if age >= self._refresh_s or ((lacks or self._failed) and age >= FETCH_AGAIN_S):
             if self._fetching is None or self._fetching.done():
-                self._fetching = asyncio.get_running_loop().run_in_executor(self._thread, self._refresh)
+                self._fetching = asyncio.get_running_loop().run_in_executor(self._thread, self._refresh_keys)
             if lacks or not self._failed:
                 await asyncio.wait([self._fetching], timeout=FETCH_S)
         if not self._keys:
@@ -182,9 +191,9 @@ class FetchedKeys:
             raise ConnectionError("the keys of sasl.jwks_url are not there yet")
         return self._keys
 
-    def _refresh(self) -> None:
+    def _refresh_keys(self) -> None:
         try:
-            self._keys, self._failed = parse_keys(self._download_jwks(), "the answer"), False
+            self._keys, self._failed = parse_jwks_signing_keys(self._download_jwks(), "the answer"), False
         except (OSError, ValueError, http.client.HTTPException, ConfigError) as error:
             self._failed = True
             log.warning("sasl.jwks_url %s cannot be read: %s", self._url.geturl(), error)
@@ -194,7 +203,7 @@ class FetchedKeys:
         """Redirections are not followed: they could lead away from TLS."""
         url, deadline = self._url, time.monotonic() + FETCH_S
         connection = (
-            http.client.HTTPSConnection(url.netloc, timeout=FETCH_S, context=self._context.get())
+            http.client.HTTPSConnection(url.netloc, timeout=FETCH_S, context=self._context.get_or_reload())
             if url.scheme == "https"
             else http.client.HTTPConnection(url.netloc, timeout=FETCH_S)
         )
@@ -223,7 +232,7 @@ def _validate_jwks_url(address: str) -> SplitResult:
 def _make_tls_context(ca_file: str) -> ssl.SSLContext:
     context = new_ssl_context(dials=True)
     if ca_file:
-        load_authorities(context, "sasl.jwks_ca_file", ca_file)
+        load_ca_certificates(context, "sasl.jwks_ca_file", ca_file)
     else:
         context.load_default_certs()
     return context

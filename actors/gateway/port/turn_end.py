@@ -10,7 +10,7 @@ import asyncio
 from abc import abstractmethod
 from collections.abc import Callable
 
-from ...lanes.turn_ends import at_turn_end
+from ...lanes.turn_ends import make_end_of_turn_scheduler
 
 
 class Responder:
@@ -25,7 +25,7 @@ class TurnEnd:
     """The fetches and connections that wait for the end of this turn."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._plan_run = at_turn_end(loop, self._retry_fetches_and_flush)
+        self._plan_run = make_end_of_turn_scheduler(loop, self._retry_fetches_and_flush)
         self._planned = False
         self._woken: list[Callable[[], None]] = []
         self._answered: dict[Responder, None] = {}

@@ -89,7 +89,7 @@ def is_from_librdkafka(request: apis.ApiVersionsRequest) -> bool:
     return any(part in request.client_software_name or part in request.client_software_version for part in _LIBRDKAFKA)
 
 
-async def api_versions(
+async def handle_api_versions(
     clients: Clients, exchange: Exchange, request: apis.ApiVersionsRequest
 ) -> apis.ApiVersionsResponse:
     """Handler of ApiVersions."""

@@ -38,7 +38,7 @@ class _Entry(NamedTuple):
     body: bytes = b""
 
     @property
-    def size(self) -> int:
+    def memory_bytes(self) -> int:
         return ENTRY_BYTES + len(self.body) + (self.blocks.memory_bytes if self.blocks else 0)
 
 
@@ -62,18 +62,18 @@ class BatchCutter:
         ``queue`` must change with the leader epoch, because a truncated file may get other records at the same place.
         """
         if not self._kept:
-            self._later(KEPT_S, self._clear)
+            self._later(KEPT_S, self._clear_cache)
         kept = self._kept.setdefault(queue, {})
         entry = kept.pop(span, None)
         if entry is None:
             if len(kept) == KEPT_MAX:
-                self.size -= kept.pop(next(iter(kept))).size
+                self.size -= kept.pop(next(iter(kept))).memory_bytes
             if self.size >= self._limit or span.size > STORED_MAX or not (batch := read(0, span.size)):
                 return b""
             entry = self._index_batch(batch)
-            self.size += entry.size
+            self.size += entry.memory_bytes
         if ranges[-1][1] == span.first_offset + span.offsets - 1:  # only retries need this batch again
-            self.size -= entry.size
+            self.size -= entry.memory_bytes
         else:
             kept[span] = entry
         blocks, body = entry
@@ -87,16 +87,22 @@ class BatchCutter:
         room = min(int(self._limit * BODIES_PART) - self.size, DECOMPRESSED_MAX)
         try:
             header = read_header(batch)
-            if header.codec == GZIP or header.count > RECORDS_MAX or (header.codec and len(batch) > room):
+            if (
+                header.compression_codec == GZIP
+                or header.count > RECORDS_MAX
+                or (header.compression_codec and len(batch) > room)
+            ):
                 return _Entry()
             verify_crc(batch, header)
             body = batch[HEADER_SIZE:]
-            if header.codec:
-                body = bytes(decompress(header.codec, body, room))
-            return _Entry(BatchIndex(header, body), body if header.codec or len(body) <= min(BATCH_MAX, room) else b"")
+            if header.compression_codec:
+                body = bytes(decompress(header.compression_codec, body, room))
+            return _Entry(
+                BatchIndex(header, body), body if header.compression_codec or len(body) <= min(BATCH_MAX, room) else b""
+            )
         except UNREADABLE:
             return _Entry()  # the client gets the stored bytes with the stored CRC, and judges them itself
 
-    def _clear(self) -> None:
+    def _clear_cache(self) -> None:
         self._kept.clear()
         self.size = 0

@@ -27,7 +27,7 @@ from ...runtime.cluster.permissions import GROUP, READ
 from ..core.brokers import add_leader_hint
 from ..core.lane_errors import QUEUE, to_kafka_error
 from ..core.pace import SMALL, iter_yielding
-from ..core.requests import error_text
+from ..core.requests import truncated_error_message
 from ..port.connection import Connection, Exchange
 from ..records.fetch import LONGEST_MS
 from ..records.partitions import Partitions
@@ -79,7 +79,7 @@ class ShareCall:
         self._acknowledged: dict[Key, KafkaError | None] = {}
         self._unanswered = 0
 
-    def acknowledge(self, named: dict[Key, Ranges], renews: bool) -> None:
+    def send_acknowledgements(self, named: dict[Key, Ranges], renews: bool) -> None:
         """Send the request's acknowledgements."""
         for key, ranges in named.items():
             if ranges.typed:
@@ -95,7 +95,7 @@ class ShareCall:
         if renews:
             self._worker.defer_idle_timeout(self._exchange.connection)
         self._unanswered += 1
-        link.acknowledge(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
+        link.send_acknowledgements(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
 
     def _on_acknowledged(self, key: Key, reply: m.AnyMessage | LaneError) -> None:
         self._acknowledged[key] = None if type(reply) is m.ProgressStored else to_kafka_error(reply, QUEUE)
@@ -113,11 +113,13 @@ class ShareCall:
             result = apis.ShareAcknowledgePartitionData(partition_index=key[1])
             topics.setdefault(key[0], []).append(result)
             if error is not None:
-                result.error_code, result.error_message = self._code_and_message(error, key, result, response)
+                result.error_code, result.error_message = self._error_fields_with_leader_hint(
+                    error, key, result, response
+                )
         response.responses = [apis.ShareAcknowledgeTopicResponse(*topic) for topic in topics.items()]
         self._exchange.send_response(response)
 
-    def _code_and_message(
+    def _error_fields_with_leader_hint(
         self,
         error: KafkaError,
         key: Key,
@@ -128,8 +130,8 @@ class ShareCall:
         if isinstance(error, errors.LeaderNotAvailableError | errors.NotLeaderOrFollowerError):
             local = self._exchange.connection.local
             add_leader_hint(self._cluster, local, self._cluster.image.partition(*key), result, response)
-            return errors.NotLeaderOrFollowerError.code, error_text(error)
-        return error.code, error_text(error)
+            return errors.NotLeaderOrFollowerError.code, truncated_error_message(error)
+        return error.code, truncated_error_message(error)
 
 
 class GuestCall(ShareCall):
@@ -155,7 +157,7 @@ class GuestCall(ShareCall):
             _send_error_response(self._exchange, error)
             return
         self._worker.refresh_served_partitions(self._exchange.connection.rights)
-        self.acknowledge(named, self._message.renews)
+        self.send_acknowledgements(named, self._message.renews)
         self._worker.close_and_release_locks()
         self.respond_when_ready()
 
@@ -196,7 +198,7 @@ class FetchCall(ShareCall):
         # The links at which this fetch waits, and the timer that ends the wait.
         self._waiting_at: list[QueueLink] = []
         self._timer: asyncio.TimerHandle | None = None
-        exchange.on_closed = self._abandon
+        exchange.on_closed = self._cancel_and_return_records
         worker.hurry = self._stop_waiting
 
     def respond_when_ready(self) -> None:
@@ -289,7 +291,7 @@ class FetchCall(ShareCall):
         assert link.lane is not None
         self._busy = True
         on_reply = partial(self._on_acquired, link, link.lane)
-        link.acquire(self._worker.session.member, self._records_left, self._bytes_left, self._exact, on_reply)
+        link.acquire_records(self._worker.session.member, self._records_left, self._bytes_left, self._exact, on_reply)
 
     def _on_acquired(self, link: QueueLink, lane: Lane, reply: m.AnyMessage | LaneError) -> None:
         self._busy = False
@@ -345,15 +347,15 @@ class FetchCall(ShareCall):
         for span in acquired.spans:
             if span.sparse:
                 cut = link.cutter.trim_to_acquired(
-                    lane, span, acquired.ranges, partial(self._read_cached, link.key, span)
+                    lane, span, acquired.ranges, partial(self._read_from_page_cache, link.key, span)
                 )
                 if cut:
                     records.append(cut)
                     continue
-            piece = self._open_span(link.key, span)
+            piece = self._open_byte_range(link.key, span)
             if piece is None:
                 return []
-            if piece.size > COPIED_MAX or not files.is_cached(piece.fd, piece.position, piece.size):
+            if piece.size > COPIED_MAX or not files.is_in_page_cache(piece.fd, piece.position, piece.size):
                 self._slices.append(piece)
                 records.append(FileRange(piece.fd, piece.position, piece.size))
                 continue
@@ -364,7 +366,7 @@ class FetchCall(ShareCall):
                 piece.release()
         return records
 
-    def _open_span(self, key: Key, span: m.FileSpan) -> ByteRange | None:
+    def _open_byte_range(self, key: Key, span: m.FileSpan) -> ByteRange | None:
         topic = self._cluster.image.topics.get(key[0])
         if topic is None:
             return None
@@ -373,13 +375,13 @@ class FetchCall(ShareCall):
         view = self._partitions.get_or_create_link(topic, key[1]).source.view
         return view.reopen_range(span.segment, span.identity, span.position, span.size, span.first_offset)
 
-    def _read_cached(self, key: Key, span: m.FileSpan, at: int, size: int) -> bytes:
+    def _read_from_page_cache(self, key: Key, span: m.FileSpan, at: int, size: int) -> bytes:
         """A part of a span; no bytes unless it is in the page cache."""
-        piece, position = self._open_span(key, span), span.position + at
+        piece, position = self._open_byte_range(key, span), span.position + at
         if piece is None:
             return b""
         try:
-            is_cached = self._cluster.system.files.is_cached(piece.fd, position, size)
+            is_cached = self._cluster.system.files.is_in_page_cache(piece.fd, position, size)
             return piece.file.read(size, position) if is_cached else b""
         finally:
             piece.release()
@@ -401,7 +403,7 @@ class FetchCall(ShareCall):
             result = apis.ShareFetchPartitionData(partition_index=key[1])
             topics.setdefault(key[0], []).append(result)
             if (error := self._acknowledged.get(key)) is not None:
-                refusal = self._code_and_message(error, key, result, response)
+                refusal = self._error_fields_with_leader_hint(error, key, result, response)
                 result.acknowledge_error_code, result.acknowledge_error_message = refusal
             grant = self._grants.get(key)
             if grant is not None and not grant.lane.closed and not worker.ended:
@@ -410,7 +412,9 @@ class FetchCall(ShareCall):
                 self._exchange.small &= len(grant.ranges) <= SMALL
             elif (error := problems.get(key)) is not None:
                 error = error if isinstance(error, _UNDERSTOOD) else errors.NotLeaderOrFollowerError(str(error))
-                result.error_code, result.error_message = self._code_and_message(error, key, result, response)
+                result.error_code, result.error_message = self._error_fields_with_leader_hint(
+                    error, key, result, response
+                )
         response.responses = [apis.ShareFetchTopicResponse(*topic) for topic in topics.items()]
         self._exchange.small &= len(problems) <= SMALL
         self._cancel_waits()
@@ -421,7 +425,7 @@ class FetchCall(ShareCall):
         else:
             send()
 
-    def _abandon(self) -> None:
+    def _cancel_and_return_records(self) -> None:
         self._cancel_waits()
         self._release_slices()
         for grant in self._grants.values():
@@ -435,7 +439,7 @@ class FetchCall(ShareCall):
             self._worker.hurry = None
 
     def _release_slices(self) -> None:
-        self._partitions.loaded.release(self._exchange)
+        self._partitions.loaded.release_response_memory(self._exchange)
         slices, self._slices = self._slices, []
         for piece in slices:
             piece.release()
@@ -459,7 +463,7 @@ def _parse_acknowledgements(request: Request) -> dict[Key, Ranges]:
     return found
 
 
-def _check_fetch(request: apis.ShareFetchRequest, acknowledges: bool) -> None:
+def _validate_share_fetch_request(request: apis.ShareFetchRequest, acknowledges: bool) -> None:
     if acknowledges and request.share_session_epoch == apis.OPEN_SHARE_SESSION:
         raise errors.InvalidRequestError("the request that opens a session cannot have acknowledgements")
     if request.is_renew_ack and (request.max_wait_ms or request.min_bytes or request.max_bytes or request.max_records):
@@ -474,11 +478,11 @@ def _begin_share_call(
     """Count the request in its session. Raises ``KafkaError``, and then changes nothing."""
     connection, epoch = exchange.connection, request.share_session_epoch
     member = (request.group_id or "", request.member_id or "")
-    queues.check_enabled()
+    queues.check_share_groups_enabled()
     if denial := connection.rights.authorization_error(READ, GROUP, member[0]):
         raise denial
     if isinstance(request, apis.ShareFetchRequest):
-        _check_fetch(request, any(ranges.typed for ranges in named.values()))
+        _validate_share_fetch_request(request, any(ranges.typed for ranges in named.values()))
         forgotten = [(topic.topic_id, number) for topic in request.forgotten_topics_data for number in topic.partitions]
         session, new = queues.sessions.open_or_continue(*member, epoch, connection, named, forgotten)
     elif epoch == apis.OPEN_SHARE_SESSION:
@@ -500,7 +504,7 @@ def _send_error_response(exchange: Exchange, error: KafkaError) -> None:
     if isinstance(error, errors.ShareSessionLimitReachedError):
         setting = SESSIONS_LIMIT if SESSIONS_LIMIT in str(error) else "the fixed limit on share sessions"
         exchange.connection.cluster.limit_reports.report_refusal(setting, str(error))
-    exchange.send_response(response(error_code=error.code, error_message=error_text(error)))
+    exchange.send_response(response(error_code=error.code, error_message=truncated_error_message(error)))
 
 
 def handle_share_request(queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
@@ -514,7 +518,7 @@ def handle_share_request(queues: Queues, partitions: Partitions, exchange: Excha
         else:
             _send_error_response(exchange, error)
         return
-    call.acknowledge(named, request.is_renew_ack)
+    call.send_acknowledgements(named, request.is_renew_ack)
     if request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
         queues.end_session(worker.session)
     call.respond_when_ready()

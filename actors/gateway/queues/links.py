@@ -22,7 +22,7 @@ from ...lanes.lane import Lane, LaneClosed, LaneError, OnReply, refuse_unknown_m
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...metadata.image import Key
-from ...rules.queues_topic import queue_socket
+from ...rules.queues_topic import queue_socket_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.leader_lanes import UNANSWERED_MAX, Route, dial_leader
 from ...runtime.output.log_limit import LogLimit
@@ -81,7 +81,7 @@ class QueueLink:
         self._configs: dict[str, str] = {}
         self._starting = False
 
-    def configure(self, configs: Mapping[str, str]) -> None:
+    def apply_group_configs(self, configs: Mapping[str, str]) -> None:
         """Take over the group's settings. The Queue learns them from the next request, and may then have records."""
         if configs != self._configs:
             self._configs, self.dry = dict(configs), False
@@ -108,7 +108,9 @@ class QueueLink:
                 waiter.on_link_changed(self, None)
 
         message = m.Acquire(member="", max_records=0, max_bytes=0, configs=self._configs)
-        self._suspicion.call(lane, message, on_reply=on_progress_loaded, timeout_s=ANSWER_S, probe=_PROBE)
+        self._suspicion.call_with_hang_detection(
+            lane, message, on_reply=on_progress_loaded, timeout_s=ANSWER_S, probe=_PROBE
+        )
 
     def on_lane_lost(self, failure: LaneError | None = None) -> None:
         """The lane has closed, or the Queue could not start."""
@@ -128,7 +130,7 @@ class QueueLink:
         while count and self.waiters:
             count -= next(iter(self.waiters)).on_records_available(self)
 
-    def acquire(self, member: str, max_records: int, max_bytes: int, exact: bool, on_reply: OnReply) -> None:
+    def acquire_records(self, member: str, max_records: int, max_bytes: int, exact: bool, on_reply: OnReply) -> None:
         """Ask for records. The lane must be open."""
         lane = self.lane
         assert lane is not None
@@ -146,7 +148,7 @@ class QueueLink:
         )
         lane.call(message, on_reply=on_response, timeout_s=ANSWER_S)
 
-    def acknowledge(self, member: str, ranges: Ranges, renews: bool, on_reply: OnReply) -> None:
+    def send_acknowledgements(self, member: str, ranges: Ranges, renews: bool, on_reply: OnReply) -> None:
         """Send acknowledgements, after a dial if need be."""
 
         def on_response(reply: m.AnyMessage | LaneError) -> None:
@@ -173,7 +175,9 @@ class QueueLinks:
 
     def __init__(self, cluster: ClusterView, prepare: Callable[[Deadline], Awaitable[object]]) -> None:
         self.cluster = cluster
-        self.pool: LanePool[QueueLink] = LanePool(cluster.loop, self._dial, on_closed=QueueLink.on_lane_lost)
+        self.pool: LanePool[QueueLink] = LanePool(
+            cluster.loop, self._start_and_dial_queue, on_closed=QueueLink.on_lane_lost
+        )
         self.cutter: BatchCutter = BatchCutter(cluster.config.memory_budget().job_batch_cache_bytes, cluster.call_later)
         self._prepare = prepare
         self._links: dict[tuple[str, Key], QueueLink] = {}
@@ -199,13 +203,13 @@ class QueueLinks:
         if (link := self._links.get((message.group, (message.topic_id, message.partition)))) is not None:
             link.refusal = message.cause
 
-    async def _dial(self, link: QueueLink) -> Lane:
+    async def _start_and_dial_queue(self, link: QueueLink) -> Lane:
         cluster, (topic_id, partition), deadline = self.cluster, link.key, Deadline(START_S)
         try:
             await self._prepare(deadline)
         except KafkaError as error:
             raise LaneClosed(str(error)) from error
-        name, run_dir = queue_socket(link.group, topic_id, partition), cluster.data_dir / "run"
+        name, run_dir = queue_socket_name(link.group, topic_id, partition), cluster.data_dir / "run"
         link.refusal, backoff, remind_at = "", Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S, growth=1.5), 0.0
         while deadline.remaining_s and not link.refusal:
             state = cluster.image.partition(topic_id, partition)

@@ -9,11 +9,11 @@ from ... import messages as m
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import GROUP, NOT_ASKED
 from ..core.pace import iter_yielding
-from ..core.requests import Deadline, error_text, map_deduplicated
+from ..core.requests import Deadline, map_deduplicated, truncated_error_message
 from ..groups.admin import SHARE, TIMEOUT_S, describe_assignment, fetch_group_description
 from ..groups.membership import (
     ANSWER_S,
-    check_subscription,
+    check_subscription_size,
     format_client_host,
     heartbeat_assignment,
     report_if_group_full,
@@ -21,7 +21,7 @@ from ..groups.membership import (
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
-from .sessions import check_ids
+from .sessions import validate_group_and_member_ids
 
 
 async def share_group_heartbeat(
@@ -38,9 +38,9 @@ async def share_group_heartbeat(
         subscribed_topics=request.subscribed_topic_names,
     )
     try:
-        queues.check_enabled()
-        check_ids(request.group_id, request.member_id)
-        await check_subscription(cluster, request.subscribed_topic_names or [])
+        queues.check_share_groups_enabled()
+        validate_group_and_member_ids(request.group_id, request.member_id)
+        await check_subscription_size(cluster, request.subscribed_topic_names or [])
         queues.precreate_state_topic()
         answer = await groups.call_coordinator(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
@@ -48,7 +48,7 @@ async def share_group_heartbeat(
     report_if_group_full(cluster, request.group_id, answer.code, "groups.share_max_size")
     return apis.ShareGroupHeartbeatResponse(
         error_code=answer.code,
-        error_message=error_text(answer.reason or ""),
+        error_message=truncated_error_message(answer.reason or ""),
         member_id=answer.member_id,
         member_epoch=answer.member_epoch,
         heartbeat_interval_ms=answer.heartbeat_interval_ms,
@@ -65,10 +65,12 @@ async def share_group_describe(
 
     async def describe_group(group: str) -> apis.ShareGroupDescribedGroup:
         try:
-            queues.check_enabled()
+            queues.check_share_groups_enabled()
             found = await fetch_group_description(groups, group, SHARE, deadline)
         except KafkaError as error:
-            return apis.ShareGroupDescribedGroup(group_id=group, error_code=error.code, error_message=error_text(error))
+            return apis.ShareGroupDescribedGroup(
+                group_id=group, error_code=error.code, error_message=truncated_error_message(error)
+            )
         topics = {topic.name: topic async for topic in iter_yielding(found.topics)}
         return apis.ShareGroupDescribedGroup(
             group_id=group,

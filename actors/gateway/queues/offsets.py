@@ -14,7 +14,7 @@ from ... import messages as m
 from ...metadata.image import Key, Topic
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
-from ..core.requests import Deadline, error_text, map_deduplicated, max_items_per_request
+from ..core.requests import Deadline, map_deduplicated, max_items_per_request, truncated_error_message
 from ..groups.admin import SHARE, TIMEOUT_S, fetch_group_description
 from ..groups.routing import Groups
 from ..port.connection import Exchange
@@ -30,7 +30,7 @@ OFFSET_MAX, DELIVERIES_MAX = 2**62, 32
 
 
 def _check_enabled_and_group_id(queues: Queues, group: str) -> None:
-    queues.check_enabled()
+    queues.check_share_groups_enabled()
     if not group:
         raise errors.InvalidGroupIdError("a group's id is empty")
 
@@ -102,7 +102,7 @@ async def describe_share_group_offsets(
             )
             entries = await _fetch_queue_entries(queues, name, deadline, progress=request.include_progress)
         except KafkaError as error:
-            result.error_code, result.error_message = error.code, error_text(error)
+            result.error_code, result.error_message = error.code, truncated_error_message(error)
             return result
         # A request may name one partition many times.
         named: set[tuple[str, int]] = set()
@@ -146,7 +146,7 @@ async def _parse_progress(asked: apis.AlterShareGroupOffsetsRequestPartition) ->
     return m.QueueProgress(given.end, ranges, given.dead)
 
 
-async def _change_topics(groups: Groups, message: m.ChangeShareTopics, deadline: Deadline) -> None:
+async def _change_share_group_topics(groups: Groups, message: m.ChangeShareTopics, deadline: Deadline) -> None:
     """Raises ``KafkaError`` unless this is a share group without members."""
     code = (await groups.call_coordinator(message.group, message, m.GroupAnswered, deadline.remaining_s)).code
     if code == errors.NonEmptyGroupError.code:
@@ -181,18 +181,18 @@ async def alter_share_group_offsets(
                 resets[topic.topic_id, asked.partition_index] = await _parse_progress(asked)
                 names[topic.name] = None
             except KafkaError as error:
-                result.error_code, result.error_message = error.code, error_text(error)
+                result.error_code, result.error_message = error.code, truncated_error_message(error)
     try:
         _check_enabled_and_group_id(queues, group)
         if sum([len(progress.ranges) async for progress in iter_yielding(resets.values())]) > RANGES_MAX:
             raise errors.InvalidRequestError(f"more than {RANGES_MAX} ranges in one request: split it into several")
         if resets:
-            await _change_topics(groups, m.ChangeShareTopics(group=group, add=list(names)), deadline)
+            await _change_share_group_topics(groups, m.ChangeShareTopics(group=group, add=list(names)), deadline)
             partitions = [(*key, progress) async for key, progress in iter_yielding(resets.items())]
             message = m.ResetQueues(group=group, partitions=partitions, applied=cluster.applied)
             await queues.call_queue_store(group, message, m.Done, deadline)
     except KafkaError as error:
-        return apis.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=error_text(error))
+        return apis.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=truncated_error_message(error))
     return response
 
 
@@ -226,13 +226,13 @@ async def delete_share_group_offsets(
             else:
                 result.error_code = errors.UnknownTopicOrPartitionError.code
                 result.error_message = "the group has no offsets in a topic of this name"
-        await _change_topics(groups, m.ChangeShareTopics(group=group, drop=list(deleted)), deadline)
+        await _change_share_group_topics(groups, m.ChangeShareTopics(group=group, drop=list(deleted)), deadline)
         if deleted:
             await queues.call_queue_store(
                 group, m.DeleteQueues(group=group, topic_ids=[*deleted.values()]), m.Done, deadline
             )
     except KafkaError as error:
-        return apis.DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error_text(error))
+        return apis.DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=truncated_error_message(error))
     return response
 
 

@@ -14,8 +14,8 @@ from ... import messages as m
 from ...lanes.calls import future_result_setter
 from ...lanes.lane import LaneClosed, LaneError
 from ...metadata.features import DEAD_LETTERS, SHARE_VERSION
-from ...rules.offsets_topic import partition_of
-from ...rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC, store_socket
+from ...rules.offsets_topic import partition_for_group
+from ...rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC, queue_store_socket_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
@@ -48,7 +48,7 @@ class Queues(CoordinatorTopic):
             settings.share_max_sessions, self._begin_session, partial(limits.node_wide_count, SHARE_SESSIONS)
         )
         self.stores: LeaderLanes = LeaderLanes(
-            cluster.system, cluster.node, cluster.data_dir / "run", store_socket, cluster.suspicion
+            cluster.system, cluster.node, cluster.data_dir / "run", queue_store_socket_name, cluster.suspicion
         )
 
     @property
@@ -56,7 +56,7 @@ class Queues(CoordinatorTopic):
         """Whether the cluster has the topic for the queues' progress."""
         return self._cluster.image.topic(QUEUES_TOPIC) is not None
 
-    def check_enabled(self) -> None:
+    def check_share_groups_enabled(self) -> None:
         """Raise unless the cluster has finalised share groups."""
         if not self._cluster.image.features.get(SHARE_VERSION):
             raise errors.UnsupportedVersionError(
@@ -66,7 +66,7 @@ class Queues(CoordinatorTopic):
     def precreate_state_topic(self) -> None:
         """Begin to create the topic, so that the first fetch need not wait for it."""
         if not self.has_state_topic:
-            self._begin_creating()
+            self._ensure_topic_creation_task()
 
     def _begin_session(self, session: ShareSession[Worker]) -> Worker:
         self._limits.adjust_count(SHARE_SESSIONS, 1)
@@ -77,7 +77,7 @@ class Queues(CoordinatorTopic):
 
     def end_session(self, session: ShareSession[Worker]) -> None:
         """Close a session, and release its locks."""
-        self.sessions.close(session)
+        self.sessions.remove_session(session)
         self._limits.adjust_count(SHARE_SESSIONS, -1)
         session.served.close_and_release_locks()
 
@@ -90,7 +90,7 @@ class Queues(CoordinatorTopic):
         self, message: m.ContinueShareSession, done: Callable[[errors.KafkaError | None], object]
     ) -> None:
         """Ask the node's other Gateways. ``done`` is called when one has agreed, or when all have refused."""
-        lanes = self._limits.lanes
+        lanes = self._limits.peer_gateway_lanes
         unanswered = len(lanes)
         error: errors.KafkaError = errors.ShareSessionNotFoundError(NO_SESSION)
 
@@ -134,8 +134,8 @@ class Queues(CoordinatorTopic):
         while True:
             partitions = (await self.get_or_create_topic(deadline)).partitions
             answered: asyncio.Future[m.AnyMessage | LaneError] = self._cluster.loop.create_future()
-            state = partitions[partition_of(group, len(partitions))]
-            self.stores.call(
+            state = partitions[partition_for_group(group, len(partitions))]
+            self.stores.call_leader(
                 self._cluster.image, state, message, future_result_setter(answered), max(AGAIN_S, deadline.remaining_s)
             )
             reply = await answered

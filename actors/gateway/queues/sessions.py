@@ -26,7 +26,7 @@ LAST_EPOCH = 2**31 - 1
 NO_SESSION = "this member has no session here: open one with epoch 0"
 
 
-def check_ids(group: str, member: str) -> None:
+def validate_group_and_member_ids(group: str, member: str) -> None:
     """Raises ``InvalidRequestError`` unless a member of a share group can have these ids."""
     if not group:
         raise errors.InvalidRequestError("a group's id is empty")
@@ -83,7 +83,7 @@ class Sessions(Generic[Served]):
     ) -> tuple[ShareSession[Served], list[Key]]:
         """Count a request. Returns its session, and the partitions that are new in it. Raises ``KafkaError``.
 
-        After the closing epoch the caller must ``close`` the session.
+        After the closing epoch the caller must ``remove_session`` the session.
         """
         session = self._sessions.get((group, member))
         opens = epoch == OPEN_SHARE_SESSION
@@ -114,7 +114,7 @@ class Sessions(Generic[Served]):
         return session, new
 
     def _check_new_session(self, group: str, member: str) -> None:
-        check_ids(group, member)
+        validate_group_and_member_ids(group, member)
         if self._count() >= self._most:
             raise errors.ShareSessionLimitReachedError(
                 f"this node has {self._most} share sessions, and may not have more ({SESSIONS_LIMIT})"
@@ -130,7 +130,7 @@ class Sessions(Generic[Served]):
         """The sessions that end with this connection."""
         return list(self._of_connection.get(connection, ()))
 
-    def close(self, session: ShareSession[Served]) -> None:
+    def remove_session(self, session: ShareSession[Served]) -> None:
         """Forget an open session."""
         del self._sessions[session.group, session.member]
         self._partitions -= len(session.partitions)

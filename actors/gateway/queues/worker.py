@@ -45,7 +45,7 @@ class Worker:
         if self._version == image.version and self._partitions is partitions and self._rights is rights:
             return
         self._version, self._partitions, self._rights = image.version, partitions, rights
-        self._configs = image.configs_of("group", self.session.group)
+        self._configs = image.config_overrides("group", self.session.group)
         self.settings = QueueSettings.from_configs(self._configs)
         for key in [key for key in self._links if self._cluster.leader_error_code(*key)]:
             self._all.release_link(self._links.pop(key))
@@ -66,7 +66,7 @@ class Worker:
             if len(self._links) >= 2 * PARTITIONS_MAX:
                 raise errors.InvalidRequestError("this session has used too many partitions: close it")
             link = self._links[key] = self._all.acquire_link(self.session.group, key)
-        link.configure(self._configs)
+        link.apply_group_configs(self._configs)
         return link
 
     def _check_partition_readable(self, key: Key) -> None:

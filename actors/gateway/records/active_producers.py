@@ -8,7 +8,7 @@ from logeion.wire.errors import KafkaError
 from ...messages import ListProducers, ProducersListed
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
-from ..core.requests import Deadline, error_text, map_deduplicated
+from ..core.requests import Deadline, map_deduplicated, truncated_error_message
 from ..port.connection import Exchange
 from .leader_requests import call_partition_leader, require_local_leader
 from .list_offsets import DEFAULT_MS
@@ -26,7 +26,7 @@ async def describe_producers(
         try:
             result.active_producers = await _fetch_active_producers(cluster, partitions, *item, deadline)
         except KafkaError as error:
-            result.error_code, result.error_message = error.code, error_text(error)
+            result.error_code, result.error_message = error.code, truncated_error_message(error)
         return result
 
     items = [

@@ -21,7 +21,7 @@ from .leader_requests import (
     require_local_leader,
     watermark_wait_deadline,
 )
-from .links import check_client_epoch
+from .links import leader_epoch_error
 from .partitions import Partitions
 
 # OffsetForLeaderEpoch and WriteTxnMarkers carry no timeout; their clients wait 30 s.
@@ -44,7 +44,7 @@ async def delete_records(
             topic, _ = require_local_leader(cluster, name, index)
             if topic.internal:
                 raise errors.InvalidTopicError(f"{name} is an internal topic: clients cannot delete its records")
-            config = LogConfig.from_topic(cluster.image.topic_configs(name))
+            config = LogConfig.from_topic(cluster.image.effective_topic_configs(name))
             if config.compact and not config.delete:
                 raise errors.PolicyViolationError(f"{name} has cleanup.policy=compact: its records cannot be deleted")
             trimmed = await call_leader_await_watermark(
@@ -101,7 +101,7 @@ async def offset_for_leader_epoch(
         name, asked = which
         try:
             topic, partition = require_local_leader(cluster, name, asked.partition)
-            if stale := check_client_epoch(max(asked.current_leader_epoch, -1), partition.leader_epoch):
+            if stale := leader_epoch_error(max(asked.current_leader_epoch, -1), partition.leader_epoch):
                 raise stale
             found = await call_partition_leader(
                 partitions,
@@ -160,7 +160,7 @@ async def write_txn_markers(
             )
 
         try:
-            transactions.check_enabled()
+            transactions.check_transactions_enabled()
             topic = cluster.image.topic(name)
             if topic is None:
                 raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")

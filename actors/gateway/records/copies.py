@@ -10,7 +10,7 @@ from logeion.wire.copies import MIRROR_VERSION
 
 from ... import messages as m
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.requests import Deadline, error_text, map_concurrently
+from ..core.requests import Deadline, map_concurrently, truncated_error_message
 from ..port.connection import Exchange
 from .leader_requests import call_partition_leader
 from .partitions import Partitions
@@ -37,7 +37,7 @@ async def copy_records(
                 topic_id=asked.topic_id,
                 partition=asked.partition,
                 error_code=error.code,
-                error_message=error_text(error),
+                error_message=truncated_error_message(error),
             )
 
     return apis.CopyRecordsResponse(partitions=await map_concurrently(request.partitions, validate_and_copy))

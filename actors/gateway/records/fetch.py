@@ -38,11 +38,11 @@ from ...runtime.cluster.confirmation import PROMPT_S
 from ...runtime.cluster.permissions import READ, TOPIC
 from ...storage.remote_view import RemoteReadError
 from ..core.brokers import add_leader_hint
-from ..core.pace import SMALL, iter_yielding, run_steps, start_time_slicing
+from ..core.pace import SMALL, iter_yielding, run_generator_time_sliced, start_time_slicing
 from ..core.requests import max_items_per_request
 from ..port.connection import Exchange
 from .fetch_sessions import Visit
-from .links import Link, check_client_epoch
+from .links import Link, leader_epoch_error
 from .partitions import Partitions, Route
 from .slices import open_readable_slice, trailing_gap_batch
 from .sources import FetchSource
@@ -170,7 +170,7 @@ class FetchCall(WaitingFetch):
         if final or not self._listened:
             self._listened = True
             self.partitions.sources.invalidate_stale_sources()
-        if cluster.confirmation.is_fresh(self.began):
+        if cluster.confirmation.is_confirmed_since(self.began):
             leadership = CONFIRMED
         else:
             leadership = LEASED if cluster.confirmation.has_held_since(self.began) else UNCONFIRMED
@@ -185,7 +185,7 @@ class FetchCall(WaitingFetch):
         available = reading.size + reading.left_out
         enough = available >= self.request.min_bytes or len(reading.slices) == SLICES_MAX or self.visit.empty
         must_answer = reading.failed or reading.final or reading.complete
-        waits = not (enough or must_answer) and cluster.now_ms() < self.deadline_ms
+        waits = not (enough or must_answer) and cluster.monotonic_ms() < self.deadline_ms
         # No question delays records that are ready to leave.
         may_ask = waits or not (must_answer or reading.size > 0)
         to_ask = reading.leaders_to_ask
@@ -195,7 +195,7 @@ class FetchCall(WaitingFetch):
         if to_ask:
             self._request_leader_states(to_ask)
         elif may_ask and (reading.beyond_end or reading.unconfirmed) and self._needs_leadership_check(reading):
-            timeout_s = max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S)
+            timeout_s = max((self.deadline_ms - cluster.monotonic_ms()) / 1000, SHORTEST_CONFIRM_S)
             self._start_leadership_check(timeout_s, False, self.began if reading.beyond_end else None)
         elif waits:
             self._wait_for_records()
@@ -208,7 +208,7 @@ class FetchCall(WaitingFetch):
             self._send_when_cached(reading)
             return
         if reading.slices:
-            reading.release()
+            reading.release_slices()
 
     def _needs_leadership_check(self, reading: _Reading) -> bool:
         """Whether it must be confirmed now that this node leads.
@@ -229,7 +229,7 @@ class FetchCall(WaitingFetch):
 
     def _send_response(self, reading: _Reading) -> None:
         if self.exchange.closed:
-            reading.release()
+            reading.release_slices()
             return
         if reading.unconfirmed and not self.cluster.confirmation.has_held_since(self.began):
             for result in reading.unconfirmed:
@@ -242,7 +242,7 @@ class FetchCall(WaitingFetch):
         for route, results in reading.counted:
             _count_fetch_traffic(route.traffic, results)
         self.visit.finalize_response(reading.response, int(self.began * 1000))
-        self.exchange.send_response(reading.response, reading.release if reading.slices else None)
+        self.exchange.send_response(reading.response, reading.release_slices if reading.slices else None)
 
     def _request_leader_states(self, links: list[Link]) -> None:
         """Ask these leaders for their state, then try again."""
@@ -262,7 +262,7 @@ class FetchCall(WaitingFetch):
         self._spawn(self._confirm_leadership_and_retry(timeout_s, final, began))
 
     async def _confirm_leadership_and_retry(self, timeout_s: float, final: bool, began: float | None) -> None:
-        await self.cluster.confirmation.confirm(timeout_s, began=began)
+        await self.cluster.confirmation.wait_for_confirmation(timeout_s, began=began)
         self.try_complete(final=final)
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
@@ -273,7 +273,7 @@ class FetchCall(WaitingFetch):
             self.partitions.turn_end.schedule_fetch_retry(self.try_complete)
         else:
             self.partitions.parked_fetches.schedule(self)
-            self.partitions.timers.arm(self.deadline_ms)
+            self.partitions.timers.schedule_wakeup(self.deadline_ms)
 
 
 class LargeFetchCall(FetchCall):
@@ -287,10 +287,12 @@ class LargeFetchCall(FetchCall):
 
     async def _try_complete_in_steps(self, final: bool) -> None:
         pace, reading = start_time_slicing(), self._begin_attempt(final)
-        await self.exchange.connection.with_cpu_accounting(run_steps(reading.read_in_steps()))
+        await self.exchange.connection.with_cpu_accounting(
+            run_generator_time_sliced(reading.read_partitions_in_steps())
+        )
         await pace.yield_to_loop()
         if self.exchange.closed:
-            reading.release()
+            reading.release_slices()
             self._cancel_waits()
         else:
             self._respond_or_wait(reading)
@@ -364,22 +366,24 @@ class _Reading:
         call = self.call
         for name, partitions in call.visit.topics:
             route = call.partitions.topic_route(name, call.by_id)
-            results, objection = self._add_topic(name, route), self._topic_error(name, route)
+            results, objection = self._add_topic_to_response(name, route), self._topic_error(name, route)
             for asked in partitions:
-                self._add_partition(results, name, route, objection, asked)
+                self._read_partition_into_response(results, name, route, objection, asked)
 
-    def read_in_steps(self) -> Generator[None, None, None]:
+    def read_partitions_in_steps(self) -> Generator[None, None, None]:
         """The same, with a yield before each topic and each partition."""
         call = self.call
         for name, partitions in call.visit.topics:
             yield
             route = call.partitions.topic_route(name, call.by_id)
-            results, objection = self._add_topic(name, route), self._topic_error(name, route)
+            results, objection = self._add_topic_to_response(name, route), self._topic_error(name, route)
             for asked in partitions:
                 yield
-                self._add_partition(results, name, call.partitions.refresh_route(route), objection, asked)
+                self._read_partition_into_response(
+                    results, name, call.partitions.refresh_route(route), objection, asked
+                )
 
-    def _add_topic(self, name: str, route: Route | None) -> list[FetchedPartition]:
+    def _add_topic_to_response(self, name: str, route: Route | None) -> list[FetchedPartition]:
         topic = FetchedTopic(name, self.call.by_id)
         self.response.responses.append(topic)
         if route is not None:
@@ -399,7 +403,7 @@ class _Reading:
             return denial
         return errors.UnknownTopicOrPartitionError("there is no such topic") if route is None else None
 
-    def _add_partition(
+    def _read_partition_into_response(
         self,
         results: list[FetchedPartition],
         name: str,
@@ -432,9 +436,9 @@ class _Reading:
             return self._read_as_non_leader(name, route, asked, result)
         epoch, source = link.led_epoch, link.source
         if asked.current_leader_epoch not in (epoch, -1) or link.offline is not None:
-            _check_leader(link, asked)
+            _check_leader_epoch_and_online(link, asked)
         answered = call.heard.get(link.key) if call.heard else None
-        freshness = LIVE if source.live else _refresh_state(link, answered)
+        freshness = LIVE if source.live else _refresh_log_state(link, answered)
         question = self._leader_query_status(link, answered)
         state, offset = source.state, asked.fetch_offset
         if call.rack and self._try_redirect_to_follower(source, offset, result):
@@ -479,13 +483,15 @@ class _Reading:
             call, state = self.call, link.source.state
             if state is not None:
                 client_id = call.exchange.header.client_id or ""
-                call.partitions.gaps.record_gap(link.key, client_id, offset, state.log_start, call.cluster.loop.time())
+                call.partitions.gaps.record_out_of_range_fetch(
+                    link.key, client_id, offset, state.log_start, call.cluster.loop.time()
+                )
             raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
         if action is Action.ASK_LEADER:
             self.leaders_to_ask.append(link)
         elif action is Action.ASK_QUORUM:
             self.beyond_end = True
-        elif action is Action.AWAIT_LEADER and self.call.cluster.now_ms() >= self.call.deadline_ms:
+        elif action is Action.AWAIT_LEADER and self.call.cluster.monotonic_ms() >= self.call.deadline_ms:
             raise errors.NotLeaderOrFollowerError("the partition's leader is not ready yet")
 
     def _withhold_watermark(self, watermark: Watermark, result: FetchedPartition) -> None:
@@ -591,23 +597,23 @@ class _Reading:
         else:
             self.left_out += end - piece.position - taken
 
-    def release(self) -> None:
+    def release_slices(self) -> None:
         """The response was sent, or will not be."""
-        self.call.partitions.loaded.release(self.call.exchange)
+        self.call.partitions.loaded.release_response_memory(self.call.exchange)
         slices, self.slices = self.slices, []
         for piece in slices:
             piece.release()
 
 
-def _check_leader(link: Link, asked: AskedPartition) -> None:
+def _check_leader_epoch_and_online(link: Link, asked: AskedPartition) -> None:
     """Raise ``KafkaError`` if the client names another leader epoch, or the leader is offline."""
-    if error := check_client_epoch(asked.current_leader_epoch, link.led_epoch):
+    if error := leader_epoch_error(asked.current_leader_epoch, link.led_epoch):
         raise error
     if link.offline is not None:
         raise link.offline.with_traceback(None)  # the traceback would grow with each request
 
 
-def _refresh_state(link: Link, answered: bool | None) -> Freshness:
+def _refresh_log_state(link: Link, answered: bool | None) -> Freshness:
     """Read the state file of a source that is not live. Returns how fresh the source's state is then."""
     source = link.source
     if source.refresh_from_state_file() or answered:
@@ -674,4 +680,8 @@ async def handle_large_fetch(partitions: Partitions, exchange: Exchange, request
                 f"bad Fetch request: {named} partitions; {most} are allowed (limits.partitions)"
             )
             return
-    handle_fetch(partitions, exchange, await run_steps(convert_fetch_in_steps(request, exchange.header.api_version)))
+    handle_fetch(
+        partitions,
+        exchange,
+        await run_generator_time_sliced(convert_fetch_in_steps(request, exchange.header.api_version)),
+    )

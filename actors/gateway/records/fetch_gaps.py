@@ -15,7 +15,7 @@ class FetchGaps:
     def __init__(self) -> None:
         self._noted_at: dict[FetchGap, float] = {}
 
-    def record_gap(self, key: Key, client_id: str, offset: int, start: int, now: float) -> None:
+    def record_out_of_range_fetch(self, key: Key, client_id: str, offset: int, start: int, now: float) -> None:
         """A fetch was refused as out of range."""
         if 0 <= offset < start:
             self._noted_at[FetchGap(*key, client_id[:CLIENT_ID_MAX], offset, start)] = now

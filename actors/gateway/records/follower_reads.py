@@ -22,7 +22,7 @@ from ...metadata.image import Key, Topic
 from ..port.connection import Connection
 from .follower_rules import NO_REPLICA, Redirects, follower_in_rack, is_offset_in_local_log
 from .leader_lane import LeaderLane
-from .links import check_client_epoch
+from .links import leader_epoch_error
 from .sources import FetchSource, Sources
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ class FollowerReads:
         self.on: bool = cluster.config.replica.selector == "rack"
         self._redirects = Redirects()
         self._watched: dict[Key, _Watched] = {}
-        self._lanes: LanePool[Key] = LanePool(cluster.loop, self._dial)
+        self._lanes: LanePool[Key] = LanePool(cluster.loop, self._dial_follower)
 
     def choose_read_replica(
         self, connection: Connection, rack: str, source: FetchSource, offset: int, began: float
@@ -69,7 +69,7 @@ class FollowerReads:
             or not is_offset_in_local_log(state, offset)
         ):
             return NO_REPLICA
-        node = follower_in_rack(self._cluster.image, key, rack, connection.listener.label)
+        node = follower_in_rack(self._cluster.image, key, rack, connection.listener.effective_name)
         return (
             node if node != NO_REPLICA and self._redirects.allow_redirect((connection.peer, key), began) else NO_REPLICA
         )
@@ -84,7 +84,7 @@ class FollowerReads:
             return None
         if rack != cluster.config.node.rack or cluster.node not in partition.isr:
             return None
-        if error := check_client_epoch(asked.current_leader_epoch, partition.leader_epoch):
+        if error := leader_epoch_error(asked.current_leader_epoch, partition.leader_epoch):
             raise error
         key, now = (topic.topic_id, asked.partition), cluster.loop.time()
         if cluster.confirmation.unanswered_s > cluster.config.controller.session_ms / 1000:
@@ -117,16 +117,16 @@ class FollowerReads:
             watched.ended = True
         self._lanes.close()
 
-    async def _dial(self, key: Key) -> Lane:
+    async def _dial_follower(self, key: Key) -> Lane:
         return await self._cluster.system.dial(
             socket_path(self._cluster.data_dir / "run", f"replica-{key[0]}-{key[1]}")
         )
 
     def _send_watch_request(self, watched: _Watched, offset: int) -> None:
-        watch, on_reply = Watch(epoch=watched.epoch, offset=offset), partial(self._on_reply, watched, offset)
+        watch, on_reply = Watch(epoch=watched.epoch, offset=offset), partial(self._on_watch_response, watched, offset)
         self._lanes.call(watched.source.link.key, watch, on_reply, STATE_S if offset < 0 else WATCH_S)
 
-    def _on_reply(self, watched: _Watched, offset: int, reply: Message | LaneError) -> None:
+    def _on_watch_response(self, watched: _Watched, offset: int, reply: Message | LaneError) -> None:
         source = watched.source
         if watched.ended:
             return
@@ -134,7 +134,7 @@ class FollowerReads:
             self._stop_watching(watched, "it has no readers")
         elif isinstance(reply, Advanced):
             source.state = reply
-            source.wake_all()
+            source.wake_all_waiters()
             self._send_watch_request(watched, reply.high_watermark)
         elif isinstance(reply, LaneTimeout) and offset >= 0:
             self._send_watch_request(watched, -1)
@@ -147,5 +147,5 @@ class FollowerReads:
             log.debug("the follower of %s-%d serves no consumers: %s", *key, reason)
             self._lanes.close_when_drained(key, reason)
             watched.source.close_files()
-            watched.source.wake_all()
+            watched.source.wake_all_waiters()
             self._cluster.call_later(AGAIN_S, self._watched.pop, key)

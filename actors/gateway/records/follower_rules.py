@@ -28,7 +28,7 @@ def follower_in_rack(image: MetadataImage, key: Key, rack: str, listener: str) -
         for node in sorted(partition.isr)
         if (broker := image.brokers.get(node)) is not None
         and broker.rack == rack
-        and broker.address(listener) is not None
+        and broker.listener_address(listener) is not None
     ]
     return NO_REPLICA if not near or partition.leader in near else near[key[1] % len(near)]
 

@@ -17,7 +17,7 @@ from ...lanes.kept_lane import dial_until_accepted
 from ...lanes.lane import Lane, LaneClosed, refuse_unknown_message
 from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
-from ...messages import AnyMessage, VerifyTransaction, leader_socket
+from ...messages import AnyMessage, VerifyTransaction, leader_socket_name
 from ...metadata.image import BrokerRegistered, Key
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.leader_lanes import Route, dial_leader
@@ -56,7 +56,7 @@ class Forward:
         self._pool.get_or_start_dial(Route(*link.key, leader.node, epoch))
 
     async def _dial_until_connected(self, route: Route) -> Lane:
-        system, name = self._link.cluster.system, leader_socket(*self._link.key)
+        system, name = self._link.cluster.system, leader_socket_name(*self._link.key)
         dial = partial(dial_leader, system, route, name, self._address, self._on_message, or_later=True, timeout_s=None)
         try:
             return await dial_until_accepted(dial, longest_s=LONGEST_S)

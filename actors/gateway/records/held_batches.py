@@ -46,7 +46,7 @@ class HeldBatches(Generic[Work]):
         return bool(self._held)
 
     @property
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether no batch waits for an answer."""
         return not self._sent and not self._held
 

@@ -112,7 +112,7 @@ class Link(LeaderLane):
         elif type(message) is HoldAppends:
             self.pause_for_leader_move(request)
         elif type(message) is ResumeAppends:
-            self.resume()
+            self.resume_after_cancelled_move()
         else:
             refuse_unknown_message(lane, request, message)
 
@@ -122,7 +122,7 @@ class Link(LeaderLane):
             return
         self.lane = self._wait = None
         self.source.on_unsubscribed()
-        for held in self.held_batches.on_leader_lost(self.cluster.now_ms()):
+        for held in self.held_batches.on_leader_lost(self.cluster.monotonic_ms()):
             held.work.on_append_failed(
                 errors.NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown")
             )
@@ -159,7 +159,7 @@ class Link(LeaderLane):
             self.away, self.source.state, self.epoch = True, None, -1
             self.source.close_files()
         self.source.on_leader_unreachable()
-        for held in self.held_batches.on_leader_moved(self.cluster.now_ms()):
+        for held in self.held_batches.on_leader_moved(self.cluster.monotonic_ms()):
             held.work.on_append_failed(
                 errors.NotLeaderOrFollowerError("this node does not lead the partition any more")
             )
@@ -167,7 +167,7 @@ class Link(LeaderLane):
         leader = self.cluster.image.brokers.get(partition.leader)
         if self.held_batches.has_held_batches and leader is not None and leader.cluster_port:
             self._forward = Forward(self, leader, partition.leader_epoch)
-        self._end_if_empty()
+        self._end_if_moved_and_drained()
 
     def on_leadership_regained(self) -> None:
         """This host leads the partition again; the leader's process will be dialled when it runs."""
@@ -181,11 +181,11 @@ class Link(LeaderLane):
         again = self.held_batches.resume_sending()
         log.info("%d held batches of %s-%d go to node %d", len(again), *self.key, node)
         self._resend_batches(again)
-        self._end_if_empty()
+        self._end_if_moved_and_drained()
 
     def on_forward_lane_lost(self) -> None:
         """The lane to the new leader is gone: hold the batches again that it has not answered."""
-        self.held_batches.on_leader_lost(self.cluster.now_ms())
+        self.held_batches.on_leader_lost(self.cluster.monotonic_ms())
         self._timers.schedule_batch_expiry(self, self.held_batches.next_deadline)
 
     def close(self) -> None:
@@ -198,8 +198,8 @@ class Link(LeaderLane):
         if forward is not None:
             forward.close()
 
-    def _end_if_empty(self) -> None:
-        if self.away and self.held_batches.empty:
+    def _end_if_moved_and_drained(self) -> None:
+        if self.away and self.held_batches.is_empty:
             self._stop_forwarding()
             self._on_ended(self)
 
@@ -219,7 +219,7 @@ class Link(LeaderLane):
         if held.acks == 0 and not expected:
             held.work.on_append_failed(errors.NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
-            self.held_batches.hold_new_batch(held, self.cluster.now_ms())
+            self.held_batches.hold_new_batch(held, self.cluster.monotonic_ms())
             self._timers.schedule_batch_expiry(self, held.until_ms)
             self.ensure_connecting()
 
@@ -229,7 +229,7 @@ class Link(LeaderLane):
         self.held_batches.pause_sending()
         self._allow_move_if_drained()
 
-    def resume(self) -> None:
+    def resume_after_cancelled_move(self) -> None:
         """The leader stays: send it the held batches."""
         if self._moving:
             self._moving = 0
@@ -247,7 +247,7 @@ class Link(LeaderLane):
         if late:
             for held in self.held_batches.waiting_batches():
                 self._fail_if_earlier_refused(held)
-            self._end_if_empty()
+            self._end_if_moved_and_drained()
         self._timers.schedule_batch_expiry(self, self.held_batches.next_deadline)
 
     def verify_transaction(self, lane: Lane, request: int, message: VerifyTransaction) -> None:
@@ -290,7 +290,7 @@ class Link(LeaderLane):
             part.on_append_failed(errors.NotLeaderOrFollowerError("the client went away before a leader served"))
             return
         from_zero = call.verification is not None and call.verification.from_zero
-        message = self._append_request(epoch, held.acks, call.timeout_ms, from_zero)
+        message = self._get_or_build_append_message(epoch, held.acks, call.timeout_ms, from_zero)
         # A leader on another host is watched by that host's Node.
         now, wait = self._time(), self._wait if self._forward is None else None
         if wait is not None:
@@ -307,7 +307,7 @@ class Link(LeaderLane):
                 message, (records,), on_reply=appending.on_response, timeout_s=timeout_s, on_sent=call.frame.release
             )
 
-    def _append_request(self, epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
+    def _get_or_build_append_message(self, epoch: int, acks: int, timeout_ms: int, from_zero: bool) -> Append:
         if self._append is None or self._appends_with != (epoch, acks, timeout_ms, from_zero):
             self._append = _cached_append_request(epoch, acks, timeout_ms, from_zero)
             self._appends_with = (epoch, acks, timeout_ms, from_zero)
@@ -319,7 +319,7 @@ class Link(LeaderLane):
         if lane is not current or type(reply) is LaneClosed:
             return  # the method that dealt with the lane's end has held or failed all its batches, in order
         if type(reply) is RefusedError and reply.code == errors.NotLeaderOrFollowerError.code:
-            if not self.held_batches.on_not_leader(held, self.cluster.now_ms()):
+            if not self.held_batches.on_not_leader(held, self.cluster.monotonic_ms()):
                 held.work.on_append_failed(errors.NotLeaderOrFollowerError(reply.reason))
             self._timers.schedule_batch_expiry(self, held.until_ms)
             return
@@ -333,7 +333,7 @@ class Link(LeaderLane):
         if self._moving:
             self._allow_move_if_drained()
         if self.away:
-            self._end_if_empty()
+            self._end_if_moved_and_drained()
 
 
 @lru_cache(maxsize=64)
@@ -359,7 +359,7 @@ class _Appending(Call):
         self._link.on_append_response(self._held, self._lane, reply)
 
 
-def check_client_epoch(asked: int, epoch: int) -> errors.KafkaError | None:
+def leader_epoch_error(asked: int, epoch: int) -> errors.KafkaError | None:
     """Kafka's check of ``current_leader_epoch`` (KIP-320): -1 skips it, a lower one is fenced, a higher one unknown."""
     if asked in (-1, epoch):
         return None

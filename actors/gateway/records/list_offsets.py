@@ -14,7 +14,7 @@ from ..core.requests import Deadline, map_concurrently
 from ..port.connection import Exchange
 from .fetch import READ_COMMITTED
 from .leader_requests import call_leader_await_watermark, watermark_wait_deadline
-from .links import check_client_epoch
+from .links import leader_epoch_error
 from .partitions import Partitions
 
 # The time-out of requests that carry none (before version 10): clients wait 30 s by default.
@@ -102,7 +102,7 @@ async def _request_offset_from_leader(
         raise errors.for_code(code)(f"partition {topic.name}-{asked.partition_index}")
     # A snapshot may have replaced the image since ``topic`` was found.
     present = cluster.image.topics[topic.topic_id].partitions[asked.partition_index]
-    error = check_client_epoch(asked.current_leader_epoch, present.leader_epoch)
+    error = leader_epoch_error(asked.current_leader_epoch, present.leader_epoch)
     if error is not None:
         raise error
 
@@ -110,7 +110,7 @@ async def _request_offset_from_leader(
         timestamp = RECORDS_END
     needed = -1
     if timestamp not in OLDEST:
-        if not await cluster.confirmation.confirm(min(deadline.remaining_s, CONFIRM_S), began=began):
+        if not await cluster.confirmation.wait_for_confirmation(min(deadline.remaining_s, CONFIRM_S), began=began):
             raise errors.OffsetNotAvailableError("this node cannot confirm that it still leads the partition")
         state = cluster.image.partition(topic.topic_id, asked.partition_index)
         needed = state.leader_epoch if state is not None else -1

@@ -58,17 +58,17 @@ class LoadedFetches:
     def load_then_send(
         self, exchange: Exchange, slices: Sequence[ByteRange], missing: Sequence[ByteRange], send: Callable[[], None]
     ) -> None:
-        """Call ``send`` once the slices are in the page cache, which lacks those in ``missing``. ``release`` must
+        """Call ``send`` once the slices are in the page cache, which lacks those in ``missing``. ``release_response_memory`` must
         follow."""
         slow = exchange.connection.reads_slowly
         if self._has_free_memory(slow):
-            self._start_load(exchange, missing, send)
+            self._start_page_cache_load(exchange, missing, send)
             return
         # The other slices may be evicted during the wait.
         self._waiting[slow].setdefault(exchange.connection, deque()).append(_Waiting(exchange, slices, send))
         self._cluster.limit_reports.begin_wait(exchange, SETTING, "the memory for fetches from the disk is in use")
 
-    def release(self, exchange: Exchange) -> None:
+    def release_response_memory(self, exchange: Exchange) -> None:
         """Stop counting this response, if it was loaded."""
         if exchange not in self._sending:
             return
@@ -76,7 +76,7 @@ class LoadedFetches:
         timer.cancel()
         exchange.connection.reads_slowly = self._cluster.loop.time() - loaded_at >= SLOW_S
         size, was_slow = self._sizes.pop(exchange)
-        self._add_bytes(-size, was_slow)
+        self._adjust_loaded_bytes(-size, was_slow)
         # Slow readers come first, or quick ones could keep them out for ever.
         for slow in True, False:
             while self._waiting[slow] and self._has_free_memory(slow):
@@ -85,7 +85,7 @@ class LoadedFetches:
     def _has_free_memory(self, slow: bool) -> bool:
         return self.bytes < self.limit and not (slow and self._slow_bytes >= self.limit * SLOW_PART)
 
-    def _add_bytes(self, size: int, slow: bool) -> None:
+    def _adjust_loaded_bytes(self, size: int, slow: bool) -> None:
         self.bytes += size
         if slow:
             self._slow_bytes += size
@@ -101,16 +101,16 @@ class LoadedFetches:
         if exchange.closed:
             send()
         else:
-            self._start_load(exchange, slices, send)
+            self._start_page_cache_load(exchange, slices, send)
 
-    def _start_load(self, exchange: Exchange, slices: Sequence[ByteRange], send: Callable[[], None]) -> None:
+    def _start_page_cache_load(self, exchange: Exchange, slices: Sequence[ByteRange], send: Callable[[], None]) -> None:
         size, slow = self._sizes[exchange] = sum(piece.size for piece in slices), exchange.connection.reads_slowly
-        self._add_bytes(size, slow)
+        self._adjust_loaded_bytes(size, slow)
         self._cold.load_into_page_cache(slices, partial(self._on_loaded, exchange, send))
 
     def _on_loaded(self, exchange: Exchange, send: Callable[[], None]) -> None:
         self._sending[exchange] = (
             self._cluster.loop.time(),
-            self._cluster.call_later(SEND_S, partial(self.release, exchange)),
+            self._cluster.call_later(SEND_S, partial(self.release_response_memory, exchange)),
         )
         send()

@@ -93,7 +93,7 @@ class Partitions:
             if link is not None:
                 self._sync_link_with_metadata(link)
         for topic in deleted:
-            self._ending.add(self._close_deleted_topic_links(topic))
+            self._ending.add_job(self._close_deleted_topic_links(topic))
 
     def notify_changed(self, keys: Collection[Key]) -> None:
         """These partitions have changed in the image, or their leaders' processes have: tell the cluster's view."""
@@ -182,7 +182,7 @@ class Partitions:
                 break  # otherwise the lane has closed again: wait once more
         message, left = make(link.epoch), max(0.05, deadline - self.cluster.loop.time())
         if isinstance(message, PROMPT):
-            return await self.cluster.suspicion.request(link.lane, message, timeout_s=left)
+            return await self.cluster.suspicion.request_with_hang_detection(link.lane, message, timeout_s=left)
         return await link.lane.request(message, payload, timeout_s=left)
 
     def on_partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:

@@ -20,7 +20,7 @@ from ...rules.refused_batches import AGE_S, Producer, Refusals
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.brokers import add_leader_hint
 from ..core.lane_errors import PARTITION, to_kafka_error
-from ..core.requests import error_text
+from ..core.requests import truncated_error_message
 from ..port.connection import Exchange
 from .recent_producers import RecentProducers
 from .traffic import Counters
@@ -132,7 +132,7 @@ class Part:
             self.traffic.produces += 1
             self.traffic.failed_produces += 1
         batch.error_code = error.code
-        batch.error_message = error_text(error)
+        batch.error_message = truncated_error_message(error)
         batch.record_errors = [
             BatchIndexAndErrorMessage(batch_index=number, batch_index_error_message=reason)
             for number, reason in error.records

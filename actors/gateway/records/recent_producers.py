@@ -27,7 +27,7 @@ class _Writes:
         # The counts at the start of the present window, and of the previous one.
         self.at_window = self.at_previous = (0, 0)
 
-    def move_window(self, now: float) -> None:
+    def advance_rate_window(self, now: float) -> None:
         if now >= self.window_at + WINDOW_S:
             passed = int((now - self.window_at) / WINDOW_S)
             self.at_previous = self.at_window if passed <= 1 else (self.records, self.size)
@@ -36,7 +36,7 @@ class _Writes:
 
     def compute_rates(self, now: float) -> tuple[float, float]:
         """Records and bytes for each second."""
-        self.move_window(now)
+        self.advance_rate_window(now)
         seconds = max(now - max(self.first_at, self.window_at - WINDOW_S), 1.0)
         return (self.records - self.at_previous[0]) / seconds, (self.size - self.at_previous[1]) / seconds
 
@@ -65,7 +65,7 @@ class RecentProducers:
             self.count += int(writes is None)
             writes = _Writes(now)
             self._topics.setdefault(topic_id, {})[client_id, principal, host] = writes
-        writes.move_window(now)
+        writes.advance_rate_window(now)
         writes.last_at = now
         writes.records += records
         writes.size += size

@@ -49,7 +49,7 @@ def open_readable_slice(
     except errors.StorageError as error:
         link.cluster.tell_node(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
         raise errors.KafkaStorageError(str(error)) from error
-    if piece is None or piece.size % HEADER_SIZE or not passes or (end := _padding_end(piece)) is None:
+    if piece is None or piece.size % HEADER_SIZE or not passes or (end := _end_offset_if_only_padding(piece)) is None:
         return piece, aborted
     # KafkaJS moves on only by records. It would fetch the same padding for ever.
     try:
@@ -59,21 +59,21 @@ def open_readable_slice(
         raise
     if later[0] is None:
         return piece, aborted
-    if _padding_end(later[0]) is not None:
+    if _end_offset_if_only_padding(later[0]) is not None:
         later[0].release()
         return piece, aborted
     piece.release()
     return later
 
 
-def _padding_end(piece: ByteRange) -> int | None:
+def _end_offset_if_only_padding(piece: ByteRange) -> int | None:
     """The offset behind a slice that has only empty batches without a producer; None for any other slice."""
     if piece.size > PADDING_MAX * HEADER_SIZE:
         return None
     try:
         data = piece.read()
         headers = [header for _, header in iter_headers(data)]
-        if len(headers) * HEADER_SIZE < piece.size or any(header.has_producer for header in headers):
+        if len(headers) * HEADER_SIZE < piece.size or any(header.has_producer_id for header in headers):
             return None
         # A damaged header must not let the consumer skip records.
         verify_crc(data, headers[-1], piece.size - HEADER_SIZE)
@@ -96,7 +96,9 @@ def _to_aborted_transactions(aborted: list[Ended]) -> list[AbortedTransaction]:
 
 def _slice_to_high_watermark(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
     """The batches from ``offset`` up to the high watermark at most."""
-    return view.slice(offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start)
+    return view.locate_batches(
+        offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start
+    )
 
 
 def _slice_to_last_stable(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
@@ -105,7 +107,7 @@ def _slice_to_last_stable(view: LogView, state: Advanced, offset: int, size: int
         return _slice_to_high_watermark(view, state, offset, size)
     if offset >= state.unstable_from:
         return None
-    return view.slice(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
+    return view.locate_batches(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
 
 
 def _read_committed_slice(
@@ -138,7 +140,7 @@ def trailing_gap_batch(view: LogView, state: Advanced, offset: int, committed: b
     if not state.local_start <= offset < end == segment:
         return b""
     try:
-        view.check_gap(offset, end)
+        view.check_gap_is_from_compaction(offset, end)
     except errors.StorageError:
         return b""  # this gap is damage, and a repair may bring its records back
     return build_batch([], base_offset=end - 1, last_offset=end - 1)
@@ -149,8 +151,8 @@ def _check_offset_gap(source: FetchSource, piece: ByteRange, offset: int) -> Non
     image = source.link.cluster.image
     topic = image.topic_by_id(source.link.key[0])
     try:
-        if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
-            source.view.check_gap(offset, piece.first_offset)
+        if topic is not None and "compact" not in str(image.topic_config_value(topic.name, "cleanup.policy")):
+            source.view.check_gap_is_from_compaction(offset, piece.first_offset)
     except errors.StorageError:
         piece.release()
         raise

@@ -19,7 +19,7 @@ from logeion.wire.batch import copy_with_offset_and_epoch
 from ...lanes.lane import LaneError, LaneTimeout
 from ...messages import WATCH_NOTICES, Advanced, Message, Watch
 from ...runtime.cluster.cluster_view import ClusterView
-from ...storage.bell import BellReader, partition_salt, partition_slot, state_stamp
+from ...storage.bell import BellReader, leader_state_hash, partition_salt, partition_slot
 from ...storage.leader_state import StateReader
 from ...storage.remote_view import RemoteReads, RemoteView
 from ..core.open_files import open_file_budget
@@ -133,7 +133,7 @@ class FetchSource:
     def remote_view(self, epoch: int) -> RemoteView:
         """The records below the local start of the leader in this epoch."""
         if self._remote is None or self._remote.epoch != epoch:
-            self._remote = RemoteView(self._all.remote, self.link.key, epoch, self.wake_all)
+            self._remote = RemoteView(self._all.remote, self.link.key, epoch, self.wake_all_waiters)
         return self._remote
 
     # From the link --------------------------------------------------------------------------------------------------
@@ -150,11 +150,11 @@ class FetchSource:
         self.on_unsubscribed()
         asking = self._pop_state_callbacks()
 
-        def on_state(answered: bool) -> None:
+        def on_leader_state_reply(answered: bool) -> None:
             for done in asking:
                 done(answered)
 
-        self.request_leader_state(on_state)
+        self.request_leader_state(on_leader_state_reply)
 
     def on_unsubscribed(self) -> None:
         """The subscription has ended, or its lane has."""
@@ -170,7 +170,9 @@ class FetchSource:
         """The link's leader has written this batch of ``count`` records as it came, at this offset."""
         if len(batch) <= BATCH_MAX:
             epoch = self.link.epoch
-            self._all.tails.add(self.tail, epoch, base, base + count, copy_with_offset_and_epoch(batch, base, epoch))
+            self._all.tails.cache_batch(
+                self.tail, epoch, base, base + count, copy_with_offset_and_epoch(batch, base, epoch)
+            )
 
     def read_tail(self, state: Advanced, offset: int, end: int, limit: int) -> bytes:
         """The batches from ``offset`` up to ``end``; no bytes unless all are in memory, and fit the limit."""
@@ -185,7 +187,7 @@ class FetchSource:
             return
         size = state.position - before.position
         if 0 < size <= REFILL_MAX:
-            data = self.view.read(state.segment, before.position, size)
+            data = self.view.read_segment_bytes(state.segment, before.position, size)
             self._all.tails.add_segment_bytes(self.tail, state.epoch, before.high_watermark, data)
 
     def close(self) -> None:
@@ -227,11 +229,11 @@ class FetchSource:
                 if not self._has_answered:
                     # The leader may have begun the log anew in another directory since the file was opened.
                     self._file_status, self._has_answered = FileStatus.UNREAD, True
-                self.update_state(reply)
+                self.update_log_state(reply)
             done(isinstance(reply, Advanced))
 
         question = Watch(epoch=link.epoch, offset=-1)
-        self._cluster.suspicion.call(link.lane, question, on_reply=on_reply, timeout_s=STATE_S)
+        self._cluster.suspicion.call_with_hang_detection(link.lane, question, on_reply=on_reply, timeout_s=STATE_S)
 
     def _pop_state_callbacks(self) -> list[Callable[[bool], object]]:
         asking, self._asking = self._asking, []
@@ -254,7 +256,7 @@ class FetchSource:
             self._state_file.open(self._all.descriptors.files, self.view.directory)
             self._file_status = FileStatus.UNUSABLE
         try:
-            if not self._state_file.is_unchanged():
+            if not self._state_file.is_file_unchanged():
                 self._read_state_file()
         except OSError:
             return False
@@ -276,7 +278,7 @@ class FetchSource:
         if read is None or read.epoch < self._named:
             self._file_status = FileStatus.UNUSABLE
             return
-        self._file_status = _DEFERRED if self._state_file.deferred else FileStatus.VALID
+        self._file_status = _DEFERRED if self._state_file.is_marked_outdated else FileStatus.VALID
         if known is None or _is_newer_state(read, known):
             self.state = read
             if self.live:
@@ -290,9 +292,9 @@ class FetchSource:
     def ensure_subscribed(self) -> None:
         """Have the leader tell each new state, as soon as a leader serves. A subscription is renewed before its end."""
         if self.subscription is UNSUBSCRIBED or self._notices > WATCH_NOTICES // 2:
-            self._subscribe()
+            self._subscribe_to_log_state()
 
-    def _subscribe(self) -> None:
+    def _subscribe_to_log_state(self) -> None:
         link = self.link
         lane = link.lane
         if lane is None:
@@ -310,7 +312,7 @@ class FetchSource:
             if isinstance(reply, Advanced):
                 if self.subscription is Subscription.REQUESTED:
                     self.subscription = Subscription.ACTIVE
-                self.update_state(reply)
+                self.update_log_state(reply)
             elif isinstance(reply, LaneTimeout):
                 self.on_unsubscribed()
             else:
@@ -322,9 +324,9 @@ class FetchSource:
     def on_state_notification(self, state: Advanced) -> None:
         """Take a state that the leader has sent unasked."""
         self._notices += 1
-        self.update_state(state)
+        self.update_log_state(state)
 
-    def update_state(self, state: Advanced) -> None:
+    def update_log_state(self, state: Advanced) -> None:
         """Take a state that the leader has sent, unless a newer one is known; then wake the waiters.
 
         They are woken even if the state sent is the older one: ``refresh_from_state_file`` may have read the newer one,
@@ -336,12 +338,12 @@ class FetchSource:
             if known is None:
                 self._cluster.notify_changed()
         if self.waiters:
-            self.wake_all()
+            self.wake_all_waiters()
 
     def has_last_signalled_state(self) -> bool:
         """Whether the last ring in this source's slot was for ``state``. Then the next state will be noticed too."""
         state = self.state
-        return state is not None and self._all.bell.slot_has_stamp(self._slot, state_stamp(self._salt, state))
+        return state is not None and self._all.bell.slot_has_stamp(self._slot, leader_state_hash(self._salt, state))
 
     def mark_stale(self) -> None:
         """The state may be out of date: the next fetch reads the file."""
@@ -351,9 +353,9 @@ class FetchSource:
             del neighbours[self]
             if not neighbours:
                 del self._all.live[self._slot]
-        self.wake_all()
+        self.wake_all_waiters()
 
-    def wake_all(self) -> None:
+    def wake_all_waiters(self) -> None:
         """Wake all waiters."""
         waiters = list(self.waiters.items())
         self.waiters.clear()

@@ -66,7 +66,7 @@ class Tails:
         self._young_bytes = 0
         self._planned = False
 
-    def add(self, tail: Tail, epoch: int, base: int, end: int, batch: bytes) -> None:
+    def cache_batch(self, tail: Tail, epoch: int, base: int, end: int, batch: bytes) -> None:
         """The leader of this epoch has written exactly these bytes, with the offsets from ``base`` to below ``end``."""
         if base != tail.end or epoch != tail.epoch:
             tail.drop_oldest(len(tail.bases))
@@ -92,7 +92,7 @@ class Tails:
             following, end = at + header.size, base + header.last_offset_delta + 1
             if header.base_offset != base or end <= base or following > len(data):
                 return
-            self.add(tail, epoch, base, end, data[at:following])
+            self.cache_batch(tail, epoch, base, end, data[at:following])
             at, base = following, end
 
     def _evict_old_batches(self) -> None:

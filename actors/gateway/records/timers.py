@@ -30,22 +30,22 @@ class Timers:
         """This link holds a batch that expires at this time; 0 does nothing."""
         if deadline_ms:
             self._holding[link] = None
-            self.arm(deadline_ms)
+            self.schedule_wakeup(deadline_ms)
 
-    def arm(self, deadline_ms: float) -> None:
-        """Wake the gateway at this time, in milliseconds of ``ClusterView.now_ms``, or earlier."""
+    def schedule_wakeup(self, deadline_ms: float) -> None:
+        """Wake the gateway at this time, in milliseconds of ``ClusterView.monotonic_ms``, or earlier."""
         # One millisecond later, so that rounding never wakes the gateway before the deadline.
-        self._alarm.set(deadline_ms / 1000 + 0.001)
+        self._alarm.set_if_earlier(deadline_ms / 1000 + 0.001)
 
     def _on_timer(self) -> None:
-        now = self._cluster.now_ms()
+        now = self._cluster.monotonic_ms()
         for call in self._parked_fetches.pop_due(now):
             call.try_complete(final=True)
         holding, self._holding = self._holding, {}
         for link in holding:
             link.expire_held_batches(now)
         if (deadline_ms := self._parked_fetches.earliest) is not None:
-            self.arm(deadline_ms)
+            self.schedule_wakeup(deadline_ms)
 
     def close(self) -> None:
         """Cancel the timer."""

@@ -42,7 +42,7 @@ async def txn_offset_commit(
             async for partition in iter_yielding(asked.partitions)
         ]
         response.topics.append(apis.TxnOffsetCommitResponseTopic(name=asked.name, partitions=rows))
-        await commit.add(asked.name, apis.ZERO_UUID, asked.partitions, rows)
+        await commit.add_topic_offsets(asked.name, apis.ZERO_UUID, asked.partitions, rows)
     try:
         if not request.group_id:
             raise errors.InvalidGroupIdError("the group id is empty")
@@ -76,7 +76,10 @@ async def _commit_pending_offsets(
     for _ in range(ATTEMPTS):
         # First make sure that the group's offsets partition will get the transaction's marker.
         home = await groups.local_partition_for(request.group_id, deadline)
-        place, enlisted_at = (OFFSETS_TOPIC, home[1]), await _high_watermark(partitions, groups, home, deadline)
+        place, enlisted_at = (
+            (OFFSETS_TOPIC, home[1]),
+            await _offsets_log_high_watermark(partitions, groups, home, deadline),
+        )
         refused: asyncio.Future[Refusals] = asyncio.get_running_loop().create_future()
         transactions.add_or_verify_partitions(
             request.transactional_id, producer_id, epoch, [place], add=add, done=future_result_setter(refused)
@@ -97,7 +100,7 @@ async def _commit_pending_offsets(
     raise errors.CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} refuses the offsets of an open transaction")
 
 
-async def _high_watermark(partitions: Partitions, groups: Groups, home: Key, deadline: Deadline) -> int:
+async def _offsets_log_high_watermark(partitions: Partitions, groups: Groups, home: Key, deadline: Deadline) -> int:
     source = partitions.get_or_create_link(await groups.get_or_create_topic(deadline), home[1]).source
     if source.refresh_from_state_file() and source.state is not None:
         return source.state.high_watermark

@@ -11,7 +11,7 @@ from logeion.wire import errors
 from logeion.wire.apis import InitProducerIdRequest, InitProducerIdResponse
 
 from ... import messages as m
-from ...rules.producer_ids import first_id
+from ...rules.producer_ids import first_producer_id
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.requests import Deadline, call_controller_with_retry
 from ..port.connection import Exchange
@@ -52,7 +52,7 @@ class ProducerIds:
         # If the controller's answer is lost, the ids of that block are never used, which does no harm.
         message = m.AllocateProducerIds(node=self._cluster.node)
         block, _ = await call_controller_with_retry(self._cluster, message, m.ProducerIdsAllocated, deadline)
-        self._next = first_id(self._cluster.image.cluster_id) + block.first
+        self._next = first_producer_id(self._cluster.image.cluster_id) + block.first
         self._end = self._next + block.count
 
 

@@ -17,8 +17,8 @@ from ... import messages as m
 from ...lanes.calls import future_result_setter
 from ...lanes.lane import LaneClosed, LaneError, OnReply
 from ...metadata.features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
-from ...rules.offsets_topic import partition_of
-from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...rules.offsets_topic import partition_for_group
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket_name
 from ...runtime.cluster.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, check_reply_type, to_kafka_error
@@ -55,10 +55,10 @@ class Transactions(CoordinatorTopic):
             cluster, TRANSACTIONS_TOPIC, settings.state_partitions, settings.state_replication_factor, configs
         )
         self.lanes: LeaderLanes = LeaderLanes(
-            cluster.system, cluster.node, run_dir, transactions_socket, cluster.suspicion
+            cluster.system, cluster.node, run_dir, transactions_socket_name, cluster.suspicion
         )
 
-    def check_enabled(self) -> None:
+    def check_transactions_enabled(self) -> None:
         """Raise unless the cluster has finalised transactions."""
         if not self._cluster.image.features.get(TRANSACTION_VERSION):
             # Every client stops at this error; librdkafka takes any other for a temporary one and asks for ever.
@@ -70,14 +70,14 @@ class Transactions(CoordinatorTopic):
         """Raise unless a transaction can have this id."""
         if not 0 < len(transactional_id.encode()) <= ID_BYTES:
             raise errors.InvalidRequestError(f"a transactional id must have 1 to {ID_BYTES} bytes")
-        self.check_enabled()
+        self.check_transactions_enabled()
 
     async def call_coordinator(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
         """The answer of this id's coordinator, which must be on this node. Raises ``KafkaError``."""
         self.check_transactional_id(transactional_id)
         topic = self._cluster.image.topic(TRANSACTIONS_TOPIC) or await self.get_or_create_topic(Deadline(ANSWER_S))
         return await self.call_partition_coordinator(
-            partition_of(transactional_id, len(topic.partitions)), message, expected
+            partition_for_group(transactional_id, len(topic.partitions)), message, expected
         )
 
     async def call_partition_coordinator(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
@@ -143,17 +143,17 @@ class Transactions(CoordinatorTopic):
             done(dict.fromkeys(message.partitions, error))
 
         topic = self._cluster.image.topic(TRANSACTIONS_TOPIC)
-        partition = partition_of(message.transactional_id, len(topic.partitions)) if topic is not None else 0
+        partition = partition_for_group(message.transactional_id, len(topic.partitions)) if topic is not None else 0
         self._send_to_coordinator(partition, message, on_reply, max(AGAIN_S, until - loop.time()))
 
     def _send_to_coordinator(self, partition: int, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
         image = self._cluster.image
         topic = image.topic(TRANSACTIONS_TOPIC)
         if topic is None:
-            self._begin_creating()
+            self._ensure_topic_creation_task()
             self._cluster.loop.call_soon(on_reply, LaneClosed(f"{TRANSACTIONS_TOPIC} does not exist yet"))
         else:
-            self.lanes.call(image, topic.partitions[partition], message, on_reply, timeout_s)
+            self.lanes.call_leader(image, topic.partitions[partition], message, on_reply, timeout_s)
 
 
 def _not_in_transaction_error(partition: m.NamedPartition) -> errors.KafkaError:

@@ -6,7 +6,7 @@ from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.features import EPOCH_PER_TRANSACTION
-from ...rules.offsets_topic import partition_of
+from ...rules.offsets_topic import partition_for_group
 from ...rules.transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
@@ -117,7 +117,7 @@ async def add_offsets_to_txn(
             cluster,
             transactions,
             request,
-            [(topic.name, partition_of(request.group_id, len(topic.partitions)))],
+            [(topic.name, partition_for_group(request.group_id, len(topic.partitions)))],
             add=True,
         )
     except errors.KafkaError as error:

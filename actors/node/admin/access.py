@@ -44,45 +44,49 @@ class QuotaChange(Body, frozen=True, kw_only=True):
     ip: Name | None = None
 
 
-def _matches(query: Listing, *names: str | None) -> bool:
+def _any_name_matches(query: Listing, *names: str | None) -> bool:
     return not query.match or any(query.match.lower() in name.lower() for name in names if name)
 
 
-async def users(kafka: Kafka, call: Call) -> object:
+async def list_users(kafka: Kafka, call: Call) -> object:
     """``/api/users``."""
     query = call.parse_query(Listing)
 
     async def fetch_users(cluster: Cluster) -> object:
-        return query.page([user for user in await Admin(cluster).users() if _matches(query, user.name)])
+        return query.paginate([user for user in await Admin(cluster).users() if _any_name_matches(query, user.name)])
 
     return await kafka.run_query(call, fetch_users)
 
 
-async def acls(kafka: Kafka, call: Call) -> object:
+async def list_acls(kafka: Kafka, call: Call) -> object:
     """``/api/acls``."""
     query = call.parse_query(Listing)
 
     async def fetch_acls(cluster: Cluster) -> object:
         try:
-            return query.page([acl for acl in await Admin(cluster).acls() if _matches(query, acl.principal, acl.name)])
+            return query.paginate(
+                [acl for acl in await Admin(cluster).acls() if _any_name_matches(query, acl.principal, acl.name)]
+            )
         except SecurityDisabledError:
             return {"off": True}
 
     return await kafka.run_query(call, fetch_acls)
 
 
-async def quotas(kafka: Kafka, call: Call) -> object:
+async def list_quotas(kafka: Kafka, call: Call) -> object:
     """``/api/quotas``."""
     query = call.parse_query(Listing)
 
     async def fetch_quotas(cluster: Cluster) -> object:
         found = await Admin(cluster).quotas()
-        return query.page([quota for quota in found if _matches(query, quota.user, quota.client_id, quota.ip)])
+        return query.paginate(
+            [quota for quota in found if _any_name_matches(query, quota.user, quota.client_id, quota.ip)]
+        )
 
     return await kafka.run_query(call, fetch_quotas)
 
 
-async def set_user(kafka: Kafka, call: Call) -> object:
+async def set_user_password(kafka: Kafka, call: Call) -> object:
     """``/api/user/set``."""
     if call.caller.exposure:
         raise HttpError(403, call.caller.exposure)

@@ -17,8 +17,8 @@ from logeion.wire.errors import LogeionError
 
 from ... import messages as m
 from ...component import Component
-from ...lanes.cluster_port import connect_host
-from ...lanes.lane import LaneError, connect, socket_path
+from ...lanes.cluster_port import connect_and_authenticate
+from ...lanes.lane import LaneError, connect_unix_socket, socket_path
 from ...lanes.new_connection import NewConnection
 from ..monitor.peers import Peers
 
@@ -44,7 +44,7 @@ class UserCluster(Cluster):
 
     async def _connect_after_backoff(self, address: Address, learned_from: str) -> Connection:
         try:
-            gateway = NewConnection(asyncio.get_running_loop(), await self._dial(address.port))
+            gateway = NewConnection(asyncio.get_running_loop(), await self._connect_to_gateway(address.port))
             try:
                 await gateway.write(len(self._greeting).to_bytes(4) + self._greeting)
                 ours = gateway.sock if address.port == self._node else self._start_relay(gateway)
@@ -59,15 +59,17 @@ class UserCluster(Cluster):
             cause = "its Gateway is starting, or is of an older release" if old else str(error) or "timed out"
             raise ConnectError(f"node {address.port}", learned_from, cause, "see `logeion cluster health`") from error
 
-    async def _dial(self, node: int) -> socket.socket:
+    async def _connect_to_gateway(self, node: int) -> socket.socket:
         system = self._peers.system
         if node == self._node:
-            return connect(socket_path(self._peers.run_dir, m.CONSOLE))
+            return connect_unix_socket(socket_path(self._peers.run_dir, m.CONSOLE))
         broker = self._peers.image().brokers.get(node)
         if broker is None or not system.config.cluster.voters:
             raise LaneError("it is not in the cluster")
         host, port, loop = broker.cluster_host, broker.cluster_port, asyncio.get_running_loop()
-        return await connect_host(loop, host, port, m.CONSOLE, secret=system.cluster_secret(), tls=system.cluster_tls())
+        return await connect_and_authenticate(
+            loop, host, port, m.CONSOLE, secret=system.cluster_secret(), tls=system.cluster_tls()
+        )
 
     @cached_property
     def _relay_tasks(self) -> Component:

@@ -84,7 +84,7 @@ async def disks(kafka: Kafka, call: Call) -> object:
     }
 
 
-async def reassignments(kafka: Kafka, call: Call) -> object:
+async def list_reassignments(kafka: Kafka, call: Call) -> object:
     """``/api/reassignments``."""
     query = call.parse_query(Listing)
 

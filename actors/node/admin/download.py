@@ -13,13 +13,13 @@ from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.net.cluster import Cluster
 from logeion.client.record_lines import format_json_line
 from logeion.console.routes import Call, HttpError, Reply
-from logeion.console.search import Whole, may_match, record_contains_text, schema_framed_parts, searchable_parts
+from logeion.console.search import Whole, may_match_filters, record_contains_text, schema_framed_parts, searchable_parts
 from logeion.console.shapes import Search
 
 from ...runtime.cluster.permissions import READ, TOPIC
 from ..monitor.queries import LAST, Filter, Number
 from .kafka import Kafka
-from .offsets import partitions_of
+from .offsets import resolve_topic_partitions
 from .records import read_records
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ class Range(Filter, frozen=True, kw_only=True):
     committed: bool = False
 
 
-async def download(kafka: Kafka, call: Call) -> object:
+async def download_records(kafka: Kafka, call: Call) -> object:
     """``/api/download``."""
     query = call.parse_query(Range)
     kafka.users.require_permission(call, READ, TOPIC, query.topic)
@@ -66,7 +66,7 @@ async def download(kafka: Kafka, call: Call) -> object:
 
 
 async def _stream_chunks(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes, None]:
-    with kafka.open_cluster(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
+    with kafka.open_client_as_caller(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
         source, left = _read_json_lines(cluster, query, decodes=kafka.schemas.on), query.limit
         decodes_text = True
         while left and (lines := await kafka.run(cluster, lambda _: anext(source, None))) is not None:
@@ -74,7 +74,7 @@ async def _stream_chunks(kafka: Kafka, call: Call, query: Range) -> AsyncGenerat
             lacking = await kafka.schemas.find_values_without_field(call, values, query.field, query.equals)
             lines = [line for line in lines if line.needs_field not in lacking]
             parts = [part for line in lines for part in line.needs_text]
-            having = await _find_text(kafka, call, query, parts) if decodes_text else None
+            having = await _decoded_parts_containing_text(kafka, call, query, parts) if decodes_text else None
             if having is None:
                 decodes_text, having = False, set()
             kept = [line.content for line in lines if not line.needs_text or having & {*line.needs_text}][:left]
@@ -82,7 +82,9 @@ async def _stream_chunks(kafka: Kafka, call: Call, query: Range) -> AsyncGenerat
             yield b"".join(kept)
 
 
-async def _find_text(kafka: Kafka, call: Call, query: Range, parts: list[Whole]) -> set[Whole] | None:
+async def _decoded_parts_containing_text(
+    kafka: Kafka, call: Call, query: Range, parts: list[Whole]
+) -> set[Whole] | None:
     """The parts that show the text once they are decoded; None if the registry keeps failing.
 
     That must not end the download: raw bytes decide most searches, and a binary key may only seem to name a schema.
@@ -91,7 +93,7 @@ async def _find_text(kafka: Kafka, call: Call, query: Range, parts: list[Whole])
     deadline = loop.time() + REGISTRY_S
     while True:
         try:
-            return await kafka.schemas.find_text(call, parts, query.contains)
+            return await kafka.schemas.parts_containing_text(call, parts, query.contains)
         except HttpError as error:
             if loop.time() >= deadline:
                 log.warning("a download of %s searches only raw bytes, and may miss records: %s", query.topic, error)
@@ -101,7 +103,7 @@ async def _find_text(kafka: Kafka, call: Call, query: Range, parts: list[Whole])
 
 async def _read_json_lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncIterator[list[Line]]:
     """Runs in the client's thread. The range ends where the logs end at this moment."""
-    partitions = await partitions_of(cluster, query.topic, query.partition)
+    partitions = await resolve_topic_partitions(cluster, query.topic, query.partition)
     ends = await resolve_target_offsets(
         cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed
     )
@@ -130,7 +132,9 @@ async def _read_json_lines(cluster: Cluster, query: Range, *, decodes: bool) -> 
                 if record is not None:
                     cost += (size := sum(map(len, searchable_parts(record))))
                     # A record that is too large for a line must not end the download merely because it may match.
-                    if may_match(record, wanted) and (size <= RECORD_MAX or record_contains_text(record, wanted)):
+                    if may_match_filters(record, wanted) and (
+                        size <= RECORD_MAX or record_contains_text(record, wanted)
+                    ):
                         if size > RECORD_MAX:
                             place = f"offset {record.offset} of {where.topic}-{where.partition}"
                             raise HttpError(413, f"the record at {place} has {size} bytes: use `logeion consume`")

@@ -80,7 +80,7 @@ class Kafka:
         threading.Thread(target=self._loop.run_forever, name="console", daemon=True).start()
 
     @contextlib.contextmanager
-    def open_cluster(
+    def open_client_as_caller(
         self, call: Call, kind: str = "requests", most: tuple[int, int] = REQUESTS_MAX, within_s: float = WITHIN_S
     ) -> Iterator[Cluster]:
         """The cluster for this caller, to be used in ``run``. ``most`` limits this kind. Raises ``HttpError``."""
@@ -119,7 +119,7 @@ class Kafka:
 
     async def run_query(self, call: Call, work: Work[T]) -> T:
         """The result of work that changes nothing. Raises ``HttpError``."""
-        with self.open_cluster(call) as cluster:
+        with self.open_client_as_caller(call) as cluster:
             return await self.run(cluster, work)
 
     async def run_audited_change(
@@ -130,7 +130,7 @@ class Kafka:
         A change ``in_parts`` takes several steps, so it may fail after some of them.
         """
         note, user, host = self.monitor.chronicle.record_user_action, call.caller.user, call.caller.host
-        with self.open_cluster(call) as cluster:
+        with self.open_client_as_caller(call) as cluster:
             # Nothing is in doubt if not even this node's Gateway answers.
             await self.run(cluster, lambda _: asyncio.sleep(0))
             try:

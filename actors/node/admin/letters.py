@@ -44,14 +44,16 @@ class SendBack(Body, frozen=True, kw_only=True):
 def _dead_letter_topic(kafka: Kafka, call: Call, queue: str) -> str:
     """The topic of the queue's letters, which the caller may read. Raises ``HttpError``."""
     kafka.users.require_named_permission(call, DESCRIBE_CONFIGS, GROUP, queue)
-    topic = QueueSettings.from_configs(kafka.monitor.node_state.image.configs_of("group", queue)).dead_letter_topic
+    topic = QueueSettings.from_configs(
+        kafka.monitor.node_state.image.config_overrides("group", queue)
+    ).dead_letter_topic
     if not topic:
         raise HttpError(404, f"queue {queue} keeps no dead letters", "`logeion queue setup` changes that")
     kafka.users.require_named_permission(call, READ, TOPIC, topic)
     return topic
 
 
-async def letters(kafka: Kafka, call: Call) -> object:
+async def list_dead_letters(kafka: Kafka, call: Call) -> object:
     """``/api/queue/letters``."""
     asked = call.parse_query(Newest)
     topic, allows = _dead_letter_topic(kafka, call, asked.name), kafka.users.permissions_for(call).allows
@@ -63,7 +65,7 @@ async def letters(kafka: Kafka, call: Call) -> object:
     return {"topic": topic, "rows": rows, "may": ["redrive"] if redrives else []}
 
 
-async def redrive(kafka: Kafka, call: Call) -> object:
+async def redrive_dead_letters(kafka: Kafka, call: Call) -> object:
     """``/api/queue/redrive``."""
     asked = call.parse_body(SendBack)
     name, source = asked.name, _dead_letter_topic(kafka, call, asked.name)

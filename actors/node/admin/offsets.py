@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.places import Place, Placed, resolve_target_offsets
-from logeion.client.admin.trims import PREDICT_S, predict_trim
+from logeion.client.admin.trims import PREDICT_S, predict_trim_effects
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -57,7 +57,7 @@ def _parse_position(to: str, offset: int | None, time_ms: int | None, shift: int
     return Place(to == "earliest", offset, time_ms, shift)
 
 
-async def partitions_of(cluster: Cluster, topic: str, partition: int | None) -> list[TopicPartition]:
+async def resolve_topic_partitions(cluster: Cluster, topic: str, partition: int | None) -> list[TopicPartition]:
     """This partition of the topic, or all of them. Raises ``HttpError`` and ``KafkaError``."""
     count = len((await cluster.topic(topic)).partitions)
     if partition is not None and partition >= count:
@@ -65,7 +65,7 @@ async def partitions_of(cluster: Cluster, topic: str, partition: int | None) -> 
     return [TopicPartition(topic, number) for number in (range(count) if partition is None else [partition])]
 
 
-async def trim(kafka: Kafka, call: Call) -> object:
+async def trim_topic(kafka: Kafka, call: Call) -> object:
     """``/api/topic/trim``."""
     asked = call.parse_body(Trim)
     place = _parse_position(asked.to, asked.offset, asked.time_ms)
@@ -76,7 +76,9 @@ async def trim(kafka: Kafka, call: Call) -> object:
         kafka.users.require_permission(call, DELETE, TOPIC, asked.name)
 
     async def resolve_trim_offsets(cluster: Cluster) -> dict[TopicPartition, Placed]:
-        return await resolve_target_offsets(cluster, await partitions_of(cluster, asked.name, asked.partition), place)
+        return await resolve_target_offsets(
+            cluster, await resolve_topic_partitions(cluster, asked.name, asked.partition), place
+        )
 
     found = await kafka.run_query(call, resolve_trim_offsets)
     for where, placed in found.items():
@@ -87,7 +89,7 @@ async def trim(kafka: Kafka, call: Call) -> object:
             shown = max(asked.cuts.get(where.partition, 0), placed.start)
             found[where] = placed._replace(offset=min(placed.offset, shown))
     cuts = {where: placed.offset for where, placed in found.items() if placed.offset > placed.start}
-    effects = await kafka.run_query(call, lambda cluster: predict_trim(cluster, found, PREDICT_S))
+    effects = await kafka.run_query(call, lambda cluster: predict_trim_effects(cluster, found, PREDICT_S))
 
     async def trim_partitions(cluster: Cluster) -> None:
         async def trim_partition(where: TopicPartition) -> None:
@@ -108,19 +110,19 @@ async def trim(kafka: Kafka, call: Call) -> object:
     return {"done": not asked.dry_run, "rows": rows, **effects.to_json_fields()}
 
 
-async def reset(kafka: Kafka, call: Call) -> object:
+async def reset_group_offsets(kafka: Kafka, call: Call) -> object:
     """``/api/group/reset``."""
     asked = call.parse_body(Reset)
     place = _parse_position(asked.to, asked.offset, asked.time_ms, asked.shift)
 
-    async def plan_offsets(cluster: Cluster) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
+    async def plan_offset_reset(cluster: Cluster) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         old, wanted = await Admin(cluster).group_offsets(asked.name), set[TopicPartition]()
         for topic, _, number in (name.partition(":") for name in asked.topics):
-            wanted.update(await partitions_of(cluster, topic, int(number) if number else None))
+            wanted.update(await resolve_topic_partitions(cluster, topic, int(number) if number else None))
         found = await resolve_target_offsets(cluster, wanted or old, place, old, committed=asked.committed)
         return old, {where: placed.offset for where, placed in found.items()}
 
-    old, new = await kafka.run_query(call, plan_offsets)
+    old, new = await kafka.run_query(call, plan_offset_reset)
 
     async def commit_offsets(cluster: Cluster) -> None:
         try:

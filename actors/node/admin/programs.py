@@ -34,7 +34,7 @@ class Scaled(Program, frozen=True, kw_only=True):
     instances: Annotated[int, Meta(ge=1, le=jobs.INSTANCES_MAX)]
 
 
-async def restart(kafka: Kafka, call: Call) -> object:
+async def restart_program_on_host(kafka: Kafka, call: Call) -> object:
     """``/api/job/restart``. It takes one host, so that a bad release does not reach all hosts at once."""
     asked = call.parse_body(OnHost)
     runner = next(
@@ -48,17 +48,17 @@ async def restart(kafka: Kafka, call: Call) -> object:
     return await _send_command(kafka, call, asked.name, order, "restarted", f" on {runner.host}")
 
 
-async def pause(kafka: Kafka, call: Call) -> object:
+async def pause_program(kafka: Kafka, call: Call) -> object:
     """``/api/job/pause``."""
     return await _send_command(kafka, call, call.parse_body(Program).name, jobs.Pause(True), "paused")
 
 
-async def resume(kafka: Kafka, call: Call) -> object:
+async def resume_program(kafka: Kafka, call: Call) -> object:
     """``/api/job/resume``."""
     return await _send_command(kafka, call, call.parse_body(Program).name, jobs.Pause(False), "resumed")
 
 
-async def scale(kafka: Kafka, call: Call) -> object:
+async def scale_program(kafka: Kafka, call: Call) -> object:
     """``/api/job/scale``."""
     asked = call.parse_body(Scaled)
     if not (runners := await _fetch_live_runners(kafka, call, asked.name)):
@@ -79,22 +79,22 @@ def _check_permissions(kafka: Kafka, call: Call, name: str) -> None:
 async def _fetch_live_runners(kafka: Kafka, call: Call, name: str) -> list[jobs.RunnerStatus]:
     """The runners that take orders."""
 
-    async def read_job(cluster: Cluster) -> jobs.Job:
+    async def fetch_program_status(cluster: Cluster) -> jobs.Job:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
             return await topics.fetch_job_status()
 
     _check_permissions(kafka, call, name)
-    return [runner for runner in (await kafka.run_query(call, read_job)).runners if runner.alive]
+    return [runner for runner in (await kafka.run_query(call, fetch_program_status)).runners if runner.alive]
 
 
 async def _send_command(kafka: Kafka, call: Call, name: str, order: jobs.Order, done: str, how: str = "") -> object:
-    async def send(cluster: Cluster) -> None:
+    async def publish_command(cluster: Cluster) -> None:
         async with contextlib.aclosing(JobTopics(cluster, name)) as topics:
-            await topics.publish_order(order)
+            await topics.publish_runner_command(order)
 
     _check_permissions(kafka, call, name)
     # The topic hides the event from users who may not see the program.
     await kafka.run_audited_change(
-        call, send, f"program_{done}", f"{done} program {name!r}{how}", topic=jobs.STATUS_PREFIX + name
+        call, publish_command, f"program_{done}", f"{done} program {name!r}{how}", topic=jobs.STATUS_PREFIX + name
     )
     return {"name": name}

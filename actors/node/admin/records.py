@@ -17,7 +17,7 @@ from ... import messages as m
 from ...runtime.cluster.permissions import READ, TOPIC, WRITE
 from ..monitor.queries import Number
 from .kafka import WITHIN_S, Body, Kafka, Name, Partition
-from .offsets import partitions_of
+from .offsets import resolve_topic_partitions
 
 
 class NewRecord(Body, frozen=True, kw_only=True):
@@ -53,13 +53,13 @@ async def read_records(
 ) -> AsyncIterator[list[Record]]:
     """The records between these offsets, as a consumer gets them, batch by batch."""
     scan = Scan(cluster, where, (await cluster.topic(where.topic)).topic_id, committed=committed)
-    async for header, batch, shown in scan.batches(start, end):
+    async for header, batch, shown in scan.iter_batches(start, end):
         yield [record for record in decode_batch(batch, header) if start <= record.offset < end] if shown else []
 
 
 async def _produce_record(cluster: Cluster, topic: str, partition: int | None, record: Record) -> object:
     # This also keeps the producer from creating the topic.
-    await partitions_of(cluster, topic, partition)
+    await resolve_topic_partitions(cluster, topic, partition)
     within_ms, most = int(WITHIN_S * 1000), 2 * BATCH_BYTES_MAX
     async with Producer(
         cluster,
@@ -117,7 +117,7 @@ async def publish(kafka: Kafka, call: Call) -> object:
     )
 
 
-async def resend(kafka: Kafka, call: Call) -> object:
+async def resend_record(kafka: Kafka, call: Call) -> object:
     """``/api/record/resend``. The copy gets a new timestamp, because retention might delete it at once otherwise."""
     asked = call.parse_body(OldRecord)
     topic, offset = asked.to_topic or asked.topic, asked.offset
@@ -126,7 +126,7 @@ async def resend(kafka: Kafka, call: Call) -> object:
     source = f"{asked.topic}-{asked.partition}"
 
     async def find_record(cluster: Cluster) -> Record:
-        partitions = await partitions_of(cluster, asked.topic, asked.partition)
+        partitions = await resolve_topic_partitions(cluster, asked.topic, asked.partition)
         for where, log in (await resolve_target_offsets(cluster, partitions, Place())).items():
             batches = read_records(cluster, where, max(offset, log.start), min(offset + 1, log.end))
             for record in [record async for records in batches for record in records]:

@@ -43,14 +43,14 @@ class Changes(Destroying, frozen=True, kw_only=True):
     unset: list[Name] = []
 
 
-async def of_topic(kafka: Kafka, call: Call) -> object:
+async def get_topic_settings(kafka: Kafka, call: Call) -> object:
     """``/api/topic/settings``."""
     name = call.parse_query(OfTopic).name
     rows = await kafka.run_query(call, lambda cluster: _describe_configs(cluster, TOPIC_RESOURCE, name, None))
     return {"rows": rows, "destroying": DESTROYING}
 
 
-async def of_node(kafka: Kafka, call: Call) -> object:
+async def get_node_settings(kafka: Kafka, call: Call) -> object:
     """``/api/node/settings``."""
     node = call.parse_query(OfNode).node
     if node not in kafka.monitor.node_state.image.brokers:
@@ -80,7 +80,7 @@ async def _describe_configs(cluster: Cluster, kind: int, name: str, node: int | 
     ]
 
 
-async def configure(kafka: Kafka, call: Call) -> object:
+async def alter_topic_settings(kafka: Kafka, call: Call) -> object:
     """``/api/topic/configure``."""
     asked = call.parse_body(Changes)
     keys = sorted({*asked.set, *asked.unset})

@@ -47,7 +47,7 @@ async def create(kafka: Kafka, call: Call) -> object:
     return {}
 
 
-async def grow(kafka: Kafka, call: Call) -> object:
+async def add_partitions(kafka: Kafka, call: Call) -> object:
     """``/api/topic/grow``."""
     asked = call.parse_body(Growth)
     name, count = asked.name, asked.partitions
@@ -58,7 +58,7 @@ async def grow(kafka: Kafka, call: Call) -> object:
     return {}
 
 
-async def delete(kafka: Kafka, call: Call) -> object:
+async def delete_topic(kafka: Kafka, call: Call) -> object:
     """``/api/topic/delete``."""
     asked = call.parse_body(Destroying)
     asked.check_confirmed("this deletes the topic with all its records")

@@ -13,7 +13,7 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ..repair.copies import Copy
 from ..repair.service import Repairs
-from .targets import partition_of
+from .targets import partition_of_actor
 
 CHECK_S = 3.0
 
@@ -21,7 +21,7 @@ CHECK_S = 3.0
 async def inject_bit_flip(repairs: Repairs, actor: str) -> None:
     """Damage this actor's log once another replica has proved sound, and scrub the segment. Raises ``LaneError``."""
     copies, peers = repairs.copies, repairs.monitor.peers
-    state = partition_of(copies.node_state.image, actor)
+    state = partition_of_actor(copies.node_state.image, actor)
     copy = None if state is None else copies.find_local_replica((state.topic_id, state.partition))
     if state is None or copy is None:
         raise LaneError(f"{actor} has no log here")
@@ -34,7 +34,7 @@ async def inject_bit_flip(repairs: Repairs, actor: str) -> None:
         offset = await copies.run_in_thread(_flip_random_bit, copy, copies.system.chance)
     except StorageError as error:
         raise LaneError(str(error)) from error
-    await repairs.scrubber.check_log(copy.key, offset=offset)
+    await repairs.scrubber.scrub_log_and_report_damage(copy.key, offset=offset)
 
 
 def _flip_random_bit(copy: Copy, chance: random.Random) -> int:

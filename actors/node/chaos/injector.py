@@ -19,7 +19,7 @@ from ...lanes.lane import LaneError
 from ...lanes.network_faults import are_nodes_partitioned
 from ...runtime import signals
 from ...runtime.faults import node_faults
-from ...runtime.faults.debug_requests import crash
+from ...runtime.faults.debug_requests import raise_injected_crash
 from ...runtime.shell import Shell
 from ..machine.machine import NodeMachine
 from ..monitor.inspector import Inspector
@@ -106,11 +106,11 @@ class Injector:
     def on_process_connected(self, process: str) -> None:
         """A process has connected."""
         if self._lasting:
-            self._inspector.send(process, m.SetFaults(faults=self._lasting))
+            self._inspector.send_to_process(process, m.SetFaults(faults=self._lasting))
 
     def on_actor_exited(self, actor: str) -> None:
         """An actor has ended, and so has its pause."""
-        self._forget_pauses(Target(self._node, actor))
+        self._end_pause_faults(Target(self._node, actor))
 
     async def inject(self, fault: Fault, key: bytes) -> None:
         """Do this host's part. Raises ``HttpError``."""
@@ -118,10 +118,10 @@ class Injector:
         if self._local_targets(fault):
             self.protect_last_replica(fault)
         if fault.verb == "heal":
-            await self._end_outages()
+            await self._end_remote_outages()
             self.end_all_faults()
         for target in fault.targets if fault.verb not in (*LASTING, "disconnect") else ():
-            self._forget_pauses(target)
+            self._end_pause_faults(target)
         if fault.seconds:
             self.active[fault.id], self._keys[fault.id] = fault, key
             self._timers[fault.id] = self._shell.call_later(fault.seconds, self._end_fault, fault.id)
@@ -139,26 +139,26 @@ class Injector:
         self._broadcast_faults()
         if fault.verb in HOST_VERBS and self._local_targets(fault):
             # The caller's next request must meet the fault.
-            await self._inspector.request_all(m.SetFaults(faults=self._lasting))
+            await self._inspector.query_all_processes(m.SetFaults(faults=self._lasting))
 
     async def inject_actor_fault(self, message: m.InjectActorFault) -> None:
         """Pass the message on to the actor's process. Raises ``LaneError``."""
         worker = self._workers.worker_of(message.actor)
-        await self._inspector.request(message.actor if worker is None else worker.actor, message, ACTOR_FAULT_S)
+        await self._inspector.query_process(message.actor if worker is None else worker.actor, message, ACTOR_FAULT_S)
 
     def _local_targets(self, fault: Fault) -> list[Target]:
         return [target for target in fault.targets if target.node == self._node]
 
     async def _inject_into_node(self, fault: Fault, key: bytes) -> None:
         if fault.verb == "disconnect":
-            await self._inspector.request_all(m.InjectActorFault(actor="", how="disconnect"))
+            await self._inspector.query_all_processes(m.InjectActorFault(actor="", how="disconnect"))
             return
         try:
             command = node_faults.connect_to_launcher(self._shell.spec.run_dir)
         except OSError as error:
             raise LaneError("the node is still starting, or is stopping") from error
         outage = node_faults.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
-        self._shell.call_later(ANSWER_FIRST_S, node_faults.send_order, command, outage)
+        self._shell.call_later(ANSWER_FIRST_S, node_faults.send_outage_request, command, outage)
         # This Node runs again only after the outage, however soon that ends.
         self._end_fault_for_target(fault, Target(self._node))
 
@@ -172,7 +172,7 @@ class Injector:
         if verb == "flip":
             await inject_bit_flip(self._repairs, actor)
         elif verb == "crash" and actor == shell.spec.actor:
-            shell.call_later(ANSWER_FIRST_S, crash)
+            shell.call_later(ANSWER_FIRST_S, raise_injected_crash)
         elif worker is not None or verb not in SIGNALS:
             await self.inject_actor_fault(m.InjectActorFault(actor=actor, how=cast(m.How, verb)))
         elif actor in (shell.spec.actor, f"supervisor/{self._node}"):
@@ -194,7 +194,7 @@ class Injector:
         for name in list(self.active):
             self._end_fault(name)
 
-    async def _end_outages(self) -> None:
+    async def _end_remote_outages(self) -> None:
         """Every Node that knows of an outage ends it, so one lost datagram does no harm."""
         away = [
             (broker.cluster_host, broker.cluster_port, self._keys[fault.id])
@@ -209,18 +209,18 @@ class Injector:
                 AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end_remote_outage, *place
             )
 
-    def _forget_pauses(self, target: Target) -> None:
+    def _end_pause_faults(self, target: Target) -> None:
         for fault in [fault for fault in self.active.values() if fault.verb == "pause"]:
             self._end_fault_for_target(fault, target)
 
     def _end_fault_for_target(self, fault: Fault, target: Target) -> None:
         """End the fault for one of its targets."""
-        others = [other for other in fault.targets if other.name != target.name]
+        others = [other for other in fault.targets if other.qualified_name != target.qualified_name]
         if not others:
             self._end_fault(fault.id)
         elif fault.id in self.active and len(others) < len(fault.targets):
             self.active[fault.id] = replace(fault, targets=others)
-            self._resume(target)
+            self._resume_paused_target(target)
 
     def _end_fault(self, name: str) -> None:
         fault = self.active.pop(name, None)
@@ -228,17 +228,17 @@ class Injector:
             self._timers.pop(name).cancel()
             del self._keys[name]
             for target in fault.targets if fault.verb == "pause" else ():
-                self._resume(target)
+                self._resume_paused_target(target)
             self._broadcast_faults()
             if fault.verb in HOST_VERBS and self._local_targets(fault):
                 self._machine.replicas.directories.retry_all_now(self._shell.loop.time())
 
-    def _resume(self, target: Target) -> None:
+    def _resume_paused_target(self, target: Target) -> None:
         if target.node != self._node:
             return
         inspector, worker = self._inspector, self._workers.worker_of(target.actor)
         if worker is not None:
-            inspector.send(worker.actor, m.InjectActorFault(actor=target.actor, how="resume"))
+            inspector.send_to_process(worker.actor, m.InjectActorFault(actor=target.actor, how="resume"))
             return
         others = {inspector.pid(process) for process in inspector.reachable_processes() if process != target.actor}
         signals.send_signal(inspector.stopped & {inspector.pid(target.actor)}, signal.SIGCONT)
@@ -249,4 +249,4 @@ class Injector:
         if faults != self._lasting:
             self._lasting = faults
             for process in self._inspector.reachable_processes():
-                self._inspector.send(process, m.SetFaults(faults=faults))
+                self._inspector.send_to_process(process, m.SetFaults(faults=faults))

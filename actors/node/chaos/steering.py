@@ -104,10 +104,10 @@ class NodeSteering(Component):
 
     async def _resolve_target(self, name: str) -> Target:
         nodes = self._node_ids()
-        node = int(name) if targets.is_node(name) else targets.parse_node_id(name)
+        node = int(name) if targets.is_node_id(name) else targets.parse_node_id(name)
         if node is not None and node not in nodes:
             raise HttpError(404, f"there is no node {node}", f"the nodes are {', '.join(map(str, nodes))}")
-        if targets.is_node(name):
+        if targets.is_node_id(name):
             return Target(int(name))
         asked = m.DescribeActors(match=targets.actor_search_text(name), limit=SIMILAR, figures=False)
         trees = await self._fetch_actor_trees(nodes if node is None else [node], asked)
@@ -121,7 +121,7 @@ class NodeSteering(Component):
 
     # Acting
 
-    async def execute_order(self, order: Order, *, chaos: bool) -> Fault:
+    async def execute_fault_order(self, order: Order, *, chaos: bool) -> Fault:
         self.injector.check_fault_allowed(chaos=chaos, lasts=False)
         found = list(dict.fromkeys([await self._resolve_target(name) for name in order.targets]))
         system, nodes = self._shell.system, self._node_ids()
@@ -169,7 +169,7 @@ class NodeSteering(Component):
         if order.dry_run:
             command.close()
         else:
-            self.call_later(ANSWER_FIRST_S, node_faults.send_order, command, node_faults.Stop(order.restart))
+            self.call_later(ANSWER_FIRST_S, node_faults.send_outage_request, command, node_faults.Stop(order.restart))
 
     # Between Nodes
 
@@ -218,7 +218,7 @@ class NodeSteering(Component):
             case m.StopNode():
                 self._stop_this_node(message.order)
             case m.Steer():
-                await self.execute_order(message.order, chaos=True)
+                await self.execute_fault_order(message.order, chaos=True)
             case m.InjectActorFault():
                 await self.injector.inject_actor_fault(message)
             case _:

@@ -67,10 +67,10 @@ def actor_search_text(name: str) -> str:
 
 def _split_actor_and_node(name: str) -> tuple[str, int | None]:
     actor, at, node = name.rpartition("@")
-    return (actor, int(node)) if at and is_node(node) else (name, None)
+    return (actor, int(node)) if at and is_node_id(node) else (name, None)
 
 
-def is_node(name: str) -> bool:
+def is_node_id(name: str) -> bool:
     """Whether the name is the number of a node."""
     return name.isascii() and name.isdecimal() and len(name) <= 10
 
@@ -80,7 +80,7 @@ def parse_node_id(name: str) -> int | None:
     actor, node = _split_actor_and_node(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))
     parts = ActorId.parse(actor)
     number = parts.number.partition(".")[0]
-    if node is None and parts.kind in kinds_with_placement(*OWN_PROCESS) and is_node(number):
+    if node is None and parts.kind in kinds_with_placement(*OWN_PROCESS) and is_node_id(number):
         return int(number)
     return node
 
@@ -130,7 +130,7 @@ def build_fault(order: Order, targets: list[Target], nodes: int, *, chaos: bool,
         if kind == "node" and verb in ("pause", "resume", "restart"):
             message = f"{target.actor} carries out these commands, and cannot {verb} itself"
             raise HttpError(400, message, f"kill {target.actor}, or take the whole node: the target {target.node}")
-    _check_fault_of_hosts(order, targets, nodes)
+    _validate_host_fault(order, targets, nodes)
     seconds = order.seconds if verb in ("pause", *LASTING) or (verb == "kill" and whole) else 0.0
     field, words = AMOUNTS.get(verb, ("", ""))
     amounts = {field: getattr(order, field)} if field else {}
@@ -140,7 +140,7 @@ def build_fault(order: Order, targets: list[Target], nodes: int, *, chaos: bool,
     return Fault(id=name, verb=verb, targets=targets, text=text, at_ms=now_ms, seconds=seconds, chaos=chaos, **amounts)
 
 
-def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> None:
+def _validate_host_fault(order: Order, targets: list[Target], nodes: int) -> None:
     verb, actors = order.verb, [target.actor for target in targets if target.actor]
     if actors and verb in (*HOST_VERBS, *NETWORK_VERBS):
         raise HttpError(400, f"{verb} acts on whole nodes", f"take {NODE_OF}{actors[0]}")
@@ -154,7 +154,7 @@ def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> No
         raise HttpError(400, "loss needs a percent above 0")
 
 
-def partition_of(image: MetadataImage, actor: str) -> PartitionChanged | None:
+def partition_of_actor(image: MetadataImage, actor: str) -> PartitionChanged | None:
     """The partition of this leader or follower."""
     parts = ActorId.parse(actor)
     topic = image.topic(parts.topic)
@@ -169,7 +169,11 @@ def find_endangered_partition(image: MetadataImage, fault: Fault, active: Iterab
         target.node for each_fault in (fault, *active) if each_fault.verb in DESTROYING for target in each_fault.targets
     }
     for target in fault.targets:
-        for state in [partition_of(image, target.actor)] if target.actor else image.partitions_of(target.node):
-            if state is not None and not any(image.is_eligible(node) for node in state.isr if node not in affected):
+        for state in (
+            [partition_of_actor(image, target.actor)] if target.actor else image.partitions_on_node(target.node)
+        ):
+            if state is not None and not any(
+                image.is_eligible_for_isr(node) for node in state.isr if node not in affected
+            ):
                 return f"{image.topics[state.topic_id].name}-{state.partition}"
     return ""

@@ -53,7 +53,7 @@ def sync_and_write_marker(data_dir: Path, directory_id: str, files: Files = DISK
         ]
         device = _sync_file_system(files, str(data_dir)) if len(logs) > FEW else None
         for directory in map(str, logs):
-            if device is not None and files.identity_at(directory)[0] == device:
+            if device is not None and files.device_and_inode_at(directory)[0] == device:
                 # An earlier syncfs may have taken the report of an error. Each file still has its own.
                 _for_each_file(files, directory, files.check_writeback_error)
             else:
@@ -70,7 +70,7 @@ def _sync_file_system(files: Files, directory: str) -> int | None:
     try:
         if files.can_sync_all(directory):
             files.sync_all(directory)
-            return files.identity_at(directory)[0]
+            return files.device_and_inode_at(directory)[0]
     except OSError as error:
         log.warning("%s: its file system cannot be synced as a whole: %s", directory, error)
     return None

@@ -47,14 +47,14 @@ class Found(NamedTuple):
         return self.path.name.rpartition("-")[0]
 
 
-def rename_aside(
+def rename_partition_dir_aside(
     data_dir: Path, topic: str, topic_id: str, partition: int, suffix: str = DELETED, files: Files = DISK
 ) -> Path | None:
     """Rename a partition's directory; None if there is none of that topic. Raises ``OSError``."""
     path = data_dir / f"{topic}-{partition}"
     if not files.is_directory(str(path)) or (named := read_topic_id(files, str(path))) not in (topic_id, None):
         return None
-    if suffix == DELETED and named is None and not _is_empty(path, files):
+    if suffix == DELETED and named is None and not _is_log_empty(path, files):
         # These records may belong to a newer topic of the same name.
         topic_id, suffix = UNKNOWN_ID, STRAY
     elif suffix == DELETED and files.exists(f"{path}/{UNCOMPARED}"):
@@ -65,7 +65,7 @@ def rename_aside(
         while files.exists(str(aside)):
             aside = data_dir / f"_{aside.name}"
     elif files.exists(str(aside)):
-        remove(aside, files)
+        delete_directory(aside, files)
     files.rename(str(path), str(aside))
     if suffix != DELETED and not files.exists(f"{aside}/{SYNC_FAILED}"):
         try:
@@ -76,14 +76,14 @@ def rename_aside(
     return aside
 
 
-def _is_empty(path: Path, files: Files) -> bool:
+def _is_log_empty(path: Path, files: Files) -> bool:
     try:
         return LogAtRest(path, files).is_empty
     except StorageError:
         return False
 
 
-def remove(path: Path, files: Files = DISK) -> None:
+def delete_directory(path: Path, files: Files = DISK) -> None:
     """Delete a directory that was put aside; what cannot be deleted is logged, and tried again at the next start."""
     try:
         if files.exists(str(path)):
@@ -110,7 +110,7 @@ def list_partition_dirs(data_dir: Path, files: Files = DISK) -> list[Found]:
 def list_dirs_without_topic_id(data_dir: Path, files: Files = DISK) -> list[Path]:
     """The directories of partitions that may have records, and whose topic's id cannot be read."""
     paths = [path for path, _ in _scan_partition_dirs(data_dir, files)]
-    return [path for path in paths if read_topic_id(files, str(path)) is None and not _is_empty(path, files)]
+    return [path for path in paths if read_topic_id(files, str(path)) is None and not _is_log_empty(path, files)]
 
 
 def _scan_partition_dirs(data_dir: Path, files: Files) -> list[tuple[Path, int]]:

@@ -82,7 +82,9 @@ class Sweeper(Component):
                 )
                 for directory in unknown
             ]
-            for effect, result in zip(going, await self._run_in_thread(self._rename_aside, going), strict=True):
+            for effect, result in zip(
+                going, await self._run_in_thread(self._rename_directories_aside, going), strict=True
+            ):
                 self._on_rename_result(effect, result)
             for directory in foreign:
                 key = (directory.topic_id, directory.partition)
@@ -101,15 +103,15 @@ class Sweeper(Component):
         else:
             self._aside.extend(left)
             self._ensure_task_running()
-            self._purge_soon(node_state)
+            self._schedule_deleted_topic_purge(node_state)
         self.swept.set_result(None)
 
     def on_metadata_committed(self, event: Committed, node_state: NodeState) -> None:
         """The machine has applied these records."""
         if any(isinstance(record, TopicDeleted) for record in event.records):
-            self._purge_soon(node_state)
+            self._schedule_deleted_topic_purge(node_state)
 
-    def _purge_soon(self, node_state: NodeState) -> None:
+    def _schedule_deleted_topic_purge(self, node_state: NodeState) -> None:
         self._purge_due = True
         if self._purging is None or self._purging.done():
             self._purging = self.spawn(self._purge_deleted_topics(node_state))
@@ -134,10 +136,12 @@ class Sweeper(Component):
     async def _process_removals(self) -> None:
         while self._going or self._aside:
             if not self._going:
-                await self._run_in_thread(directories.remove, self._aside.popleft())
+                await self._run_in_thread(directories.delete_directory, self._aside.popleft())
                 continue
             some = [self._going.popleft() for _ in range(min(TOGETHER, len(self._going)))]
-            for effect, result in zip(some, await self._run_in_thread(self._rename_aside, some), strict=True):
+            for effect, result in zip(
+                some, await self._run_in_thread(self._rename_directories_aside, some), strict=True
+            ):
                 self._on_rename_result(effect, result)
                 failed = isinstance(result, OSError)
                 self._step(DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition, failed=failed))
@@ -164,14 +168,14 @@ class Sweeper(Component):
         except StorageError as error:
             log.warning("%s", error)
 
-    def _rename_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
+    def _rename_directories_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
         # The notes go first: a note without its directory means damage.
         self._forget_held_partitions([(directory.topic_id, directory.partition) for directory in some], files)
         results: list[Path | OSError | None] = []
         for directory in some:
             suffix = STRAY if directory.stray else directories.FAILED if directory.keep else DELETED
             try:
-                aside = directories.rename_aside(
+                aside = directories.rename_partition_dir_aside(
                     self._data_dir, directory.topic, directory.topic_id, directory.partition, suffix, files
                 )
             except OSError as error:

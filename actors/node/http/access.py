@@ -33,7 +33,7 @@ def configured_admin_token(config: Config) -> str:
     return token
 
 
-def open_guard(config: Config, data_dir: Path) -> Guard:
+def create_guard_and_save_tokens(config: Config, data_dir: Path) -> Guard:
     """The node's guard. Also writes the tokens into the data directory. Raises ``ConfigError``."""
     token = configured_admin_token(config) or tokens.read_token_file(data_dir / tokens.ADMIN) or os.urandom(16).hex()
     try:
@@ -41,7 +41,7 @@ def open_guard(config: Config, data_dir: Path) -> Guard:
     except OSError as error:
         # A node on a full disk still serves.
         log.warning("the admin token cannot be written: %s", error)
-    addresses = [section.advertise for section in config.listeners.all()] + [config.cluster.advertise]
+    addresses = [section.advertise for section in config.listeners.all_listeners()] + [config.cluster.advertise]
     advertised = [parse_address(address, 0)[0] for address in addresses if address]
     return Guard(
         token=token,
@@ -56,7 +56,7 @@ def open_guard(config: Config, data_dir: Path) -> Guard:
 
 def _requires_auth(config: Config) -> bool:
     """Whether a Kafka client may need credentials or a permission to read records."""
-    return config.acls.enabled or any(listener.protocol != "PLAINTEXT" for listener in config.listeners.all())
+    return config.acls.enabled or any(listener.protocol != "PLAINTEXT" for listener in config.listeners.all_listeners())
 
 
 def console_address(config: Config, admin: str) -> str:

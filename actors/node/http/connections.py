@@ -62,7 +62,7 @@ class HttpConnection(H11Protocol):
         self._alarm.cancel()
         if self in self.connections:
             self._since, self._unsent = self.loop.time(), self.transport.get_write_buffer_size()
-            self._alarm.set(self._since + IDLE_S)
+            self._alarm.set_if_earlier(self._since + IDLE_S)
 
     def _on_idle_timer(self) -> None:
         if self._is_waiting_for_client() and self.transport.get_write_buffer_size() == self._unsent:

@@ -41,7 +41,7 @@ class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def password_mechanisms(config: Config) -> list[str]:
     """The mechanisms by which a password alone lets a client in at some listener."""
-    listeners = (listener for listener in config.listeners.all() if listener.uses_sasl)
+    listeners = (listener for listener in config.listeners.all_listeners() if listener.uses_sasl)
     enough = (listener for listener in listeners if not (listener.uses_tls and listener.client_auth == "required"))
     return sorted(
         {name for listener in enough for name in listener.mechanisms or config.sasl.mechanisms} - {"OAUTHBEARER"}
@@ -80,7 +80,7 @@ class LoginsApi:
             return None
         return login
 
-    def user_of(self, login: str) -> str:
+    def user_for_login_token(self, login: str) -> str:
         found = self._find_valid_login(login)
         return found.user if found else ""
 

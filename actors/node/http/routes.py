@@ -7,7 +7,7 @@ from starlette.applications import Starlette
 from logeion.console import files
 from logeion.console.access import Guard
 from logeion.console.app import create_app
-from logeion.console.steering_routes import steering_routes
+from logeion.console.steering_routes import build_actor_and_fault_routes
 
 from ..monitor.attention_api import AttentionApi
 from ..monitor.cluster_api import ClusterApi
@@ -43,7 +43,7 @@ def build_application(node: NodeView, guard: Guard) -> Starlette:
     routes += MirrorsApi(monitor, users).routes
     routes += TransactionsApi(monitor, cluster.logs, late, users).routes
     routes += [*logins.routes, *AdminApi(monitor, users, schemas).routes]
-    routes += steering_routes(node.steering)
+    routes += build_actor_and_fault_routes(node.steering)
     routes += host_routes(node.config)
     measured = Measured(monitor, node.steering.inspector, late, node.config)
-    return create_app(node, guard, routes, measured.metrics, logins)
+    return create_app(node, guard, routes, measured.collect_metrics, logins)

@@ -29,15 +29,15 @@ class HttpsAcceptor(Component):
         for bound in sockets:
             # A longer queue would keep a new client waiting for seconds behind silent connections.
             bound.listen(BACKLOG)
-            self._listen(bound)
+            self._resume_accepting(bound)
 
-    def _listen(self, bound: socket.socket) -> None:
+    def _resume_accepting(self, bound: socket.socket) -> None:
         if bound.fileno() >= 0:
-            self.loop.add_reader(bound, self._accept, bound)
+            self.loop.add_reader(bound, self._accept_connection, bound)
 
-    def _accept(self, bound: socket.socket) -> None:
+    def _accept_connection(self, bound: socket.socket) -> None:
         self.loop.remove_reader(bound)
-        self.call_later(PAUSE_S, self._listen, bound)
+        self.call_later(PAUSE_S, self._resume_accepting, bound)
         try:
             sock, _ = bound.accept()
         except OSError:

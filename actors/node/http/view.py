@@ -6,19 +6,19 @@ import asyncio
 
 from logeion.console.time_slices import map_in_time_slices
 from logeion.console.view import ActorRow, ClusterRow, Metric
-from logeion.wire.receipts import is_receipt
+from logeion.wire.receipts import is_receipt_group
 
 from ...lanes.lane import LaneError
 from ...messages import DescribeQuorum, QuorumDescribed
 from ...settings.config import Config
 from ..chaos.steering import NodeSteering
-from ..machine.figures import cluster_metrics, cluster_row, node_metrics
+from ..machine.figures import build_cluster_summary, cluster_metrics, node_metrics
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag_reasons
-from ..monitor.mirror_figures import describe_all, mirror_metrics
+from ..monitor.mirror_figures import describe_all_mirrors, mirror_metrics
 from ..monitor.offset_samples import offset_metrics, progress_metrics, queue_metrics
 from ..monitor.service import Monitor
-from ..monitor.tier_figures import gather_tiers, tier_metrics
+from ..monitor.tier_figures import gather_tiering_reports, tier_metrics
 from ..monitor.verdicts import assess_group_progress
 from ..repair.service import Repairs
 
@@ -36,7 +36,7 @@ class NodeView:
         self._machine, self._state, self._repairs = machine, machine.state, repairs
         self.node: int = machine.state.node
 
-    def actors(self) -> list[ActorRow]:
+    def local_actors(self) -> list[ActorRow]:
         return self.steering.inspector.list_actor_rows()
 
     def not_ready_reasons(self) -> list[str]:
@@ -45,7 +45,7 @@ class NodeView:
     async def out_of_sync_reasons(self) -> list[str]:
         if reasons := self._machine.readiness.out_of_sync_reasons():
             return reasons
-        if self.config.registry.on and not self.steering.inspector.is_running(f"registry/{self.node}"):
+        if self.config.registry.is_enabled and not self.steering.inspector.is_running(f"registry/{self.node}"):
             return ["the schema registry is not running"]
         applied = self._state.applied
         try:
@@ -64,9 +64,9 @@ class NodeView:
                 await asyncio.sleep(ASK_AGAIN_S)
 
     def cluster_state(self) -> ClusterRow:
-        return cluster_row(self._state.image, self._state.quorum_leader)
+        return build_cluster_summary(self._state.image, self._state.quorum_leader)
 
-    def metrics(self) -> list[Metric]:
+    def node_metrics(self) -> list[Metric]:
         figures = self._machine.following.figures
         return node_metrics(self._state.image, figures, self._state.quorum_leader) + self._repairs.metrics()
 
@@ -75,13 +75,13 @@ class NodeView:
 
     async def offset_metrics(self) -> list[Metric]:
         offsets, backlogs, mirrors, tiers = await asyncio.gather(
-            self.monitor.offsets.gather(),
-            self.monitor.offsets.gather_backlogs(),
-            describe_all(self.monitor),
-            gather_tiers(self.monitor.peers),
+            self.monitor.offsets.gather_cluster_offsets(),
+            self.monitor.offsets.gather_share_group_backlogs(),
+            describe_all_mirrors(self.monitor),
+            gather_tiering_reports(self.monitor.peers),
         )
         image = self._state.image
-        groups = (group for group in offsets.groups_to_detail() if not is_receipt(group.group))
+        groups = (group for group in offsets.groups_to_detail() if not is_receipt_group(group.group))
         verdicts = await map_in_time_slices(
             lambda group: (group.group, assess_group_progress(image, offsets, group)), groups
         )

@@ -243,7 +243,7 @@ class ActorTable:
                 actor.overdue += 1
                 if actor.overdue >= FORKS_MAX:
                     self._owner.on_actor_timeout(actor, now)
-            elif self._is_only_slow(actor, now, late=now - actor.deadline > LATE_S):
+            elif self._may_be_delayed_by_load(actor, now, late=now - actor.deadline > LATE_S):
                 actor.deadline = now + FORK_S
                 self._update_tracking(actor)
             elif actor.state == "starting" and actor.topic_id is not None:
@@ -266,7 +266,7 @@ class ActorTable:
                 missed = "end" if actor.state == "stopping" else "start"
                 self.stop(actor, now, force=True, reason=f"it did not {missed} in time")
 
-    def _is_only_slow(self, actor: RunningActor, now: float, *, late: bool) -> bool:
+    def _may_be_delayed_by_load(self, actor: RunningActor, now: float, *, late: bool) -> bool:
         """Whether an overdue hello, or a worker's overdue start or end, may be due to a busy CPU or a slow disk.
 
         An actor that is told to end gets no more time, because its successor waits for the log.

@@ -16,7 +16,7 @@ from ... import messages as m
 from ...deadlines import Deadlines
 from ...kinds import BESIDE_LEADER, FOR_SHARE_GROUP, KINDS, ON_DEMAND, ActorId, kinds_with_placement
 from ...messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
-from ...metadata.features import writes_kafka_format
+from ...metadata.features import writes_offsets_in_kafka_format
 from ...metadata.image import Key
 from .adoption import ActorTable, Owner
 from .events import Start, ToGateways
@@ -79,10 +79,10 @@ class Companions(Owner):
 
     # The companions that should run
 
-    def ensure_running(self, asker: str, wish: m.EnsureCoordinator | m.EnsureQueue, now: float) -> None:
+    def ensure_coordinator_or_queue(self, asker: str, wish: m.EnsureCoordinator | m.EnsureQueue, now: float) -> None:
         """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
         if isinstance(wish, m.EnsureQueue):
-            self._ensure_queue(asker, wish)
+            self._ensure_queue_running(asker, wish)
             return
         name = str(ActorId(COORDINATOR, group=wish.group))
         companion = self.all.get(name)
@@ -91,7 +91,7 @@ class Companions(Owner):
                 # Clients may name any number of groups. Idle Coordinators make room before long.
                 cause = f"{count} coordinators run on this node ({LIMIT})"
                 if not wish.upkeep:
-                    self._report_limit(f"{count:,} groups are in use", wish.group)
+                    self._report_limit_reached(f"{count:,} groups are in use", wish.group)
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
@@ -102,14 +102,14 @@ class Companions(Owner):
         companion.upkeep = companion.upkeep and wish.upkeep
         actor = self.actors.all.get(name)
         if actor is not None and actor.state == "running":
-            self._notify_running(companion, actor, asker)
+            self._notify_gateways_running(companion, actor, asker)
             return
         companion.hurried = companion.hurried or not wish.upkeep
         if companion.offline:
-            self._notify_stopped(companion, 0, asker)
+            self._notify_gateways_stopped(companion, 0, asker)
         self._queue_start_if_allowed(companion)
 
-    def _ensure_queue(self, asker: str, wish: m.EnsureQueue) -> None:
+    def _ensure_queue_running(self, asker: str, wish: m.EnsureQueue) -> None:
         """Have a Queue run. The gateway dials it, and repeats its wish."""
         key, image = (wish.topic_id, wish.partition), self._state.image
         topic, partition = image.topic_by_id(wish.topic_id), image.partition(*key)
@@ -118,7 +118,7 @@ class Companions(Owner):
         actor = str(ActorId(QUEUE, f"{topic.name}-{wish.partition}", wish.group))
         if actor not in self.all and (count := self._counts[QUEUE]) >= self.queues_max:
             cause = f"{count} queues run on this node ({LIMIT})"
-            self._report_limit(f"{count:,} pairs of a queue and a partition are in use", wish.group)
+            self._report_limit_reached(f"{count:,} pairs of a queue and a partition are in use", wish.group)
         else:
             companion = self._get_or_add_companion(actor)
             companion.key, companion.wanted = key, True
@@ -130,7 +130,7 @@ class Companions(Owner):
             refused = m.QueueRefused(group=wish.group, topic_id=wish.topic_id, partition=wish.partition, cause=cause)
             self._outbox.emit(ToGateways(message=refused, actor=asker))
 
-    def _report_limit(self, in_use: str, group: str) -> None:
+    def _report_limit_reached(self, in_use: str, group: str) -> None:
         self._outbox.emit(m.LimitReached(setting=LIMIT, cause=f"{in_use}, so {group[:200]!r} cannot start"))
 
     def on_leader_changed(self, key: Key, now: float, only: Companion | None = None) -> None:
@@ -157,12 +157,12 @@ class Companions(Owner):
                 if companion.wanted:
                     self._queue_start_if_allowed(companion)
                 else:
-                    self._drop(companion)
+                    self._remove_companion(companion)
             elif (
                 actor.epoch is not None and actor.state != "stopping" and (not here or epoch not in (None, actor.epoch))
             ):
                 self.actors.stop(actor, now, force=True, reason="its leader epoch is over")
-                self._notify_stopped(companion, actor.incarnation)
+                self._notify_gateways_stopped(companion, actor.incarnation)
         if epoch is not None:
             for companion in companions:
                 self._queue_start_if_allowed(companion)
@@ -186,7 +186,7 @@ class Companions(Owner):
         index = self.actors.all.get(str(ActorId("index", f"{KINDS[COORDINATOR].topic}-{companion.key[1]}")))
         return index is not None and index.state == "running" and index.epoch == epoch
 
-    def start_waiting(self, room: int, now: float) -> None:
+    def start_waiting_companions(self, room: int, now: float) -> None:
         """Start at most ``room`` of the waiting companions.
 
         Standing companions need no room: the Coordinators and Queues that have taken it all may be waiting for them.
@@ -196,12 +196,12 @@ class Companions(Owner):
                 actor, _ = waiting.popitem(last=False)
                 companion = self.all.get(actor)
                 if companion is not None and self._can_start(companion):
-                    self._start(companion, now)
+                    self._start_companion(companion, now)
                     room -= 1
 
-    def _start(self, companion: Companion, now: float) -> None:
+    def _start_companion(self, companion: Companion, now: float) -> None:
         assert companion.key is not None
-        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
+        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_offsets_in_kafka_format(self._state.image)}
         # Otherwise single commits for thousands of groups would fill all places, and each would keep its own for long.
         half = self.coordinators_max // 2
         flags[CROWDED] = companion.group is not None and self._counts[COORDINATOR] > half
@@ -221,7 +221,7 @@ class Companions(Owner):
         self._workers.start_actor(start, now)
         companion.upkeep = False
 
-    def _drop(self, companion: Companion) -> None:
+    def _remove_companion(self, companion: Companion) -> None:
         if self.all.pop(companion.actor, None) is not None:
             self._counts[companion.id.kind] -= 1
         for waiting in self._waiting.values():
@@ -248,11 +248,11 @@ class Companions(Owner):
         companion = self._get_or_add_companion(actor.name)
         if actor.state != "stopping":
             companion.record_exit(actor, event, now)
-        self._notify_stopped(companion, actor.incarnation)
+        self._notify_gateways_stopped(companion, actor.incarnation)
         if companion.wanted and companion.key is not None:
             self._queue_start_if_allowed(companion)
         else:
-            self._drop(companion)
+            self._remove_companion(companion)
 
     def on_actor_connected(self, actor: RunningActor, now: float) -> None:
         """A companion has connected (again)."""
@@ -274,11 +274,11 @@ class Companions(Owner):
             # Any later request for the group starts a new Coordinator.
             companion.wanted = False
             self.actors.on_actor_stopping(actor, now)
-            self._notify_stopped(companion, actor.incarnation)
+            self._notify_gateways_stopped(companion, actor.incarnation)
         elif change.state == "running":
             companion.clear_failures()
             companion.hurried = False
-            self._notify_running(companion, actor)
+            self._notify_gateways_running(companion, actor)
             if companion.id.kind == "index" and companion.key is not None:
                 self.on_leader_changed(companion.key, now)
 
@@ -294,11 +294,11 @@ class Companions(Owner):
         """Tell a new gateway which companions run."""
         for actor in self.actors.all.values():
             if actor.state == "running":
-                self._notify_running(self._get_or_add_companion(actor.name), actor, gateway)
+                self._notify_gateways_running(self._get_or_add_companion(actor.name), actor, gateway)
 
     # Node tells the gateways of the actors of groups. Gateways of all hosts find other companions by the metadata.
 
-    def _notify_running(self, companion: Companion, actor: RunningActor, gateway: str | None = None) -> None:
+    def _notify_gateways_running(self, companion: Companion, actor: RunningActor, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion runs."""
         topic_id, partition, epoch = actor.topic_id, actor.partition, actor.epoch
         if topic_id is None or partition is None or epoch is None:
@@ -314,7 +314,7 @@ class Companions(Owner):
             return
         self._outbox.emit(ToGateways(message=message, actor=gateway))
 
-    def _notify_stopped(self, companion: Companion, incarnation: int, gateway: str | None = None) -> None:
+    def _notify_gateways_stopped(self, companion: Companion, incarnation: int, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion does not run."""
         message: m.CoordinatorStopped | m.IndexStopped
         if (group := companion.group) is not None:

@@ -40,7 +40,7 @@ class Figures(msgspec.Struct):
             self.unclean_elections += record.recovering and not before.recovering
 
 
-def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
+def build_cluster_summary(image: MetadataImage, quorum_leader: int) -> ClusterRow:
     """The cluster as the image has it; ``quorum_leader`` -1 means that the quorum has no leader."""
     leads = Counter(state.leader for state in image.partitions())
     nodes = [
@@ -51,7 +51,7 @@ def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
             rack=broker.rack,
             state=_node_state(image, broker.node),
             leads=leads[broker.node],
-            replicas=len(image.partitions_of(broker.node)),
+            replicas=len(image.partitions_on_node(broker.node)),
         )
         for broker in sorted(image.brokers.values(), key=lambda broker: broker.node)
     ]
@@ -95,7 +95,7 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
     """This node's figures. Counts of the whole cluster come from the active controller, as in Kafka, else 0."""
     node = figures.node
     active = node == quorum_leader
-    here = image.partitions_of(node)
+    here = image.partitions_on_node(node)
     led = [state for state in here if state.leader == node]
     named = [(_partition_labels(image, state), state) for state in led]
     least = {topic_id: image.min_isr(image.topics[topic_id].name) for topic_id in {state.topic_id for state in led}}

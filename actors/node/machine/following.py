@@ -41,7 +41,7 @@ class Following:
             local = state.locals.get(key)
             if local is not None:
                 local.role = state.desired_role(state.image.partition(*key))
-                self._replicas.reconcile(key, now)
+                self._replicas.reconcile_partition(key, now)
                 if newer:
                     # An adopted leader may have reported before the metadata log named its partition.
                     self._gateways.announce_leader_if_running(local)
@@ -51,7 +51,7 @@ class Following:
     def _restore_snapshot(self, event: m.Committed) -> dict[Key, bool]:
         """A snapshot: none of its epochs is known to be fresh."""
         state = self._state
-        state.restore(event)
+        state.restore_image_from_snapshot(event)
         self._updates.dirty.everything = True
         for topic in state.image.topics.values():
             for number, partition in topic.partitions.items():
@@ -67,7 +67,7 @@ class Following:
             self._on_news(image, record)
         defaults = image.defaults
         image.apply(record)
-        self._updates.dirty.mark_affected(record)
+        self._updates.dirty.mark_affected_slices(record)
         match record:
             case PartitionChanged():
                 key = (record.topic_id, record.partition)
@@ -82,6 +82,6 @@ class Following:
                 touched.update((key, False) for key in self._directories.partitions_of_topic(record.topic_id))
             case ConfigChanged(resource="topic") if (topic := image.topic(record.name)) is not None:
                 for number in topic.partitions:
-                    self._updates.send_config(state.locals.get((topic.topic_id, number)))
+                    self._updates.send_topic_config_if_changed(state.locals.get((topic.topic_id, number)))
             case _ if image.defaults != defaults:
                 self._updates.send_all_configs()

@@ -13,7 +13,7 @@ def build_handover_request(
     state = image.partition(full.topic_id, full.partition)
     if state is None or broker_epoch is None or state.leader_epoch != full.epoch:
         return None
-    others = [replica for replica in state.isr if replica != node and image.is_eligible(replica)]
+    others = [replica for replica in state.isr if replica != node and image.is_eligible_for_isr(replica)]
     if len(others) < image.min_isr(image.topics[full.topic_id].name):
         return None
     down = m.DownReplica(topic_id=full.topic_id, partition=full.partition, leader_epoch=full.epoch, lost=False)

@@ -20,7 +20,7 @@ class Requests:
         self._asked = False
         self._committed: int | None = None
 
-    def forget(self, key: Key) -> None:
+    def drop_queued_partition(self, key: Key) -> None:
         """Drop this partition's wish, unless it is out already."""
         self._wishes.pop(key, None)
 

@@ -25,6 +25,6 @@ def find_leader(state: NodeState, question: m.FindLeader) -> m.LeaderFound | m.R
         epoch=partition.leader_epoch,
         host=broker.cluster_host,
         port=broker.cluster_port,
-        configs=image.topic_configs(topic.name),
+        configs=image.effective_topic_configs(topic.name),
         applied=state.applied,
     )

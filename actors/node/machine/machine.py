@@ -89,7 +89,7 @@ class NodeMachine:
                 self.pings.on_pong(event.actor, event.incarnation)
                 return self.outbox.pop_effects()
             case m.PartitionWanted():
-                self._starts.prioritize((event.topic_id, event.partition))
+                self._starts.prioritize_leader_start((event.topic_id, event.partition))
             case events.BeatAnswered():
                 self.beats.on_response(event.attempt, event.may_stop, now)
                 return self.outbox.pop_effects()
@@ -114,13 +114,13 @@ class NodeMachine:
                 self.workers.on_processes_listed(event, now)
             case m.ActorStarted():
                 self.outbox.mark_incarnation_used(event.incarnation)
-                self.table_of(event.actor).on_actor_started(event, now)
+                self.actor_table_for(event.actor).on_actor_started(event, now)
             case m.ActorExited():
                 self._on_actor_exited(event, now)
             case events.Said(message=m.ListenersBound() as bound):
                 self.gateways.on_listening(event.actor, bound.addresses)
             case events.Said(message=m.EnsureCoordinator() | m.EnsureQueue() as wish):
-                self.companions.ensure_running(event.actor, wish, now)
+                self.companions.ensure_coordinator_or_queue(event.actor, wish, now)
             case events.Said(message=message):
                 assert isinstance(message, m.ActorsListed | m.ActorExited | m.WorkerBusy)
                 self.workers.on_worker_message(event.actor, event.incarnation, message, now)
@@ -134,7 +134,7 @@ class NodeMachine:
                 self.replicas.on_directory_removed(event, now)
             case events.Damaged() | events.Mended():
                 if self.replicas.quarantine.on_damage_or_repair(event, now):
-                    self.replicas.reconcile(event.key, now)
+                    self.replicas.reconcile_partition(event.key, now)
             case events.Stray():
                 self.replicas.on_stray_directory((event.topic_id, event.partition), now)
             case m.Suspect():
@@ -159,13 +159,13 @@ class NodeMachine:
         """Do the work that any event may have made due. The starts that it orders may leave more news."""
         self._process_worker_events(now)
         for key in self._starts.finish_applied_requests(now):
-            self.replicas.reconcile(key, now)
+            self.replicas.reconcile_partition(key, now)
         if self.beats.stopping and self.state.is_only_eligible_node:
             self.beats.complete_drain_requests()  # no other node could take over a partition
         if not self.gateways.leaving:
             self._starts.send_controller_requests()
-            room = self._starts.start_waiting(now)
-            self.companions.start_waiting(room - self.companions.actors.starting_count, now)
+            room = self._starts.start_waiting_actors(now)
+            self.companions.start_waiting_companions(room - self.companions.actors.starting_count, now)
 
     @property
     def deadline(self) -> float | None:
@@ -203,7 +203,7 @@ class NodeMachine:
         """Begin to act, once this Node has applied all records that an earlier Node can have known."""
         if self.state.try_mark_caught_up():
             self.beats.schedule_now(now)
-            self.pings.start_rounds(now)
+            self.pings.start_periodic_pings(now)
             self.replicas.reconcile_all(now)
             self.replicas.updates.send_all_configs()
         self.replicas.updates.send_changed_slices()
@@ -214,11 +214,11 @@ class NodeMachine:
         if event.code in (0, NotControllerError.code, KafkaStorageError.code):
             self.beats.pin_to_local_controller()
         for key in self._starts.on_request_failed(event, now):
-            self.replicas.reconcile(key, now)
+            self.replicas.reconcile_partition(key, now)
 
     def _reregister_if_stale(self, code: int) -> None:
         if code == StaleBrokerEpochError.code and self.state.broker_epoch is not None:
-            self.state.unregister()
+            self.state.clear_broker_epoch()
             self.beats.pause()
             self.outbox.emit(events.Register())
 
@@ -231,7 +231,7 @@ class NodeMachine:
                 case m.ActorsListed():
                     self._on_actors_listed(event, now)
                 case m.ActorStarted():
-                    self.table_of(event.actor).on_actor_started(event, now)
+                    self.actor_table_for(event.actor).on_actor_started(event, now)
                 case m.ActorExited():
                     self._on_actor_exited(event, now)
 
@@ -253,9 +253,9 @@ class NodeMachine:
         if kind_of(event.actor) == WORKER:
             self.workers.on_worker_exit_report(event, now)
         else:
-            self.table_of(event.actor).on_actor_exited(event, now)
+            self.actor_table_for(event.actor).on_actor_exited(event, now)
 
-    def table_of(self, actor: str) -> ActorTable:
+    def actor_table_for(self, actor: str) -> ActorTable:
         """The table that has the actor of this id, if that actor is a worker or runs in one."""
         kind = kind_of(actor)
         if kind == WORKER:
@@ -264,7 +264,7 @@ class NodeMachine:
 
     def is_stopping(self, name: str) -> bool:
         """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
-        actor, worker = self.table_of(name).all.get(name), self.workers.all.get(name)
+        actor, worker = self.actor_table_for(name).all.get(name), self.workers.all.get(name)
         # Node ends a worker that has actors only if the worker hangs.
         return actor is not None and actor.state == "stopping" and not (worker is not None and worker.actors)
 
@@ -277,7 +277,7 @@ class NodeMachine:
         """The incarnation of an actor that runs and can be asked for a sign of life."""
         if kind_of(name) not in WORKER_KINDS:
             return self._running.get(name)
-        actor = self.table_of(name).all.get(name)
+        actor = self.actor_table_for(name).all.get(name)
         return actor.incarnation if actor is not None and actor.state == "running" and actor.connected else None
 
     def _on_actor_connected(self, hello: m.Hello, now: float) -> None:
@@ -287,7 +287,7 @@ class NodeMachine:
         elif hello.kind == WORKER:
             self.workers.on_worker_connected(hello, now)
         elif hello.kind in WORKER_KINDS:
-            self.table_of(hello.actor).on_actor_connected(hello, now)
+            self.actor_table_for(hello.actor).on_actor_connected(hello, now)
 
     def _on_actor_disconnected(self, event: events.Parted, now: float) -> None:
         self._forget_actor(event.actor, event.incarnation)
@@ -295,12 +295,12 @@ class NodeMachine:
         if kind_of(event.actor) == WORKER:
             self.workers.on_worker_disconnected(event, now)
         else:
-            self.table_of(event.actor).on_actor_disconnected(event.actor, event.incarnation, now)
+            self.actor_table_for(event.actor).on_actor_disconnected(event.actor, event.incarnation, now)
 
     def _on_state_reported(self, event: events.Reported, now: float) -> None:
         kind = kind_of(event.actor)
         if kind == WORKER or kind in WORKER_KINDS:
-            self.table_of(event.actor).on_state_reported(event, now)
+            self.actor_table_for(event.actor).on_state_reported(event, now)
         if kind in WORKER_KINDS:
             return
         if event.change.state == "running":

@@ -71,7 +71,7 @@ class Pings:
         """When something is due."""
         return [moment for moment in (self._next_at, self._deadlines.earliest) if moment is not None]
 
-    def start_rounds(self, now: float) -> None:
+    def start_periodic_pings(self, now: float) -> None:
         """Begin the routine rounds."""
         if self._next_at is None:
             self._next_at = now + ROUND_S
@@ -82,7 +82,7 @@ class Pings:
             return
         ping = self._waiting.get(actor)
         if ping is None or ping.incarnation != incarnation:
-            self._ping(actor, incarnation, now, SUSPECT_S)
+            self._send_ping(actor, incarnation, now, SUSPECT_S)
         elif not ping.killed and ping.deadline is not None and now + SUSPECT_S < ping.deadline:
             self._set_deadline(ping, now + SUSPECT_S)
 
@@ -90,7 +90,7 @@ class Pings:
         """The actor has answered its ping."""
         ping = self._waiting.get(actor)
         if ping is not None and ping.incarnation == incarnation and not ping.killed:
-            self._forget(ping)
+            self._drop_pending_ping(ping)
 
     def on_activity_sample(self, look: Looked, now: float) -> None:
         """Note whether the actor's process is at work."""
@@ -103,20 +103,20 @@ class Pings:
         """The actor has ended, or its lane has closed."""
         ping = self._waiting.get(actor)
         if ping is not None and ping.incarnation == incarnation:
-            self._forget(ping)
+            self._drop_pending_ping(ping)
 
     def _set_deadline(self, ping: Waiting, deadline: float) -> None:
         ping.deadline = deadline
         self._deadlines.schedule(ping)
 
-    def _forget(self, ping: Waiting) -> None:
+    def _drop_pending_ping(self, ping: Waiting) -> None:
         del self._waiting[ping.actor]
         ping.deadline = None
 
-    def _ping(self, actor: str, incarnation: int, now: float, patience_s: float) -> None:
+    def _send_ping(self, actor: str, incarnation: int, now: float, patience_s: float) -> None:
         before = self._waiting.get(actor)
         if before is not None:
-            self._forget(before)
+            self._drop_pending_ping(before)
         ping = self._waiting[actor] = Waiting(actor, incarnation, now, now + patience_s, RunTime(now))
         self._deadlines.schedule(ping)
         self._emit(SendPing(actor=actor, incarnation=incarnation))
@@ -148,5 +148,5 @@ class Pings:
             actor = self._round.popleft()
             incarnation = self._running(actor)
             if incarnation is not None and actor not in self._waiting:
-                self._ping(actor, incarnation, now, ROUTINE_S)
+                self._send_ping(actor, incarnation, now, ROUTINE_S)
         self._next_at = now + self._pause_s

@@ -38,7 +38,7 @@ class Quarantine:
         if not (local.damage or local.lost or local.removing):
             local.damage, local.repairs = cause, 0
             local.maybe_torn = local.failed_starts < HOPELESS_STARTS
-            self._starts.report_down(local)
+            self._starts.report_replica_down(local)
 
     def start_repair_if_ready(self, local: Local) -> None:
         """No actor holds the directory. The repair begins once the Controller has decided who leads."""
@@ -51,9 +51,9 @@ class Quarantine:
         local.mending = False
         if event.outcome == "mended":
             local.damage, local.offline = "", False
-        elif event.outcome == "replace" and state.is_spare(local):
+        elif event.outcome == "replace" and state.is_replica_dispensable(local):
             local.damage, local.lost = "", True
-            self._directories.remove(local, keep=True)
+            self._directories.request_directory_removal(local, keep=True)
         elif (partition := state.image.partition(*local.key)) is not None:
             local.cause, local.maybe_torn = event.cause or local.damage, event.maybe_torn
             local.go_offline(now)
@@ -64,4 +64,4 @@ class Quarantine:
             if local.role == LEADER:
                 self._outbox.emit(ToGateways(message=local.stopped_message(partition.leader_epoch)))
             if state.node in (*partition.isr, *partition.elr):
-                self._starts.report_down(local)
+                self._starts.report_replica_down(local)

@@ -66,7 +66,7 @@ class Readiness:
         """Whether this partition waits for a comparison of logs (C8) whose nodes are there."""
         if partition is None or not partition.needs_log_comparison:
             return False
-        return sum(map(self._state.image.is_eligible, partition.elr)) >= min(2, len(partition.elr))
+        return sum(map(self._state.image.is_eligible_for_isr, partition.elr)) >= min(2, len(partition.elr))
 
     def not_ready_reasons(self) -> list[str]:
         """Why clients cannot be served yet; empty when they can."""

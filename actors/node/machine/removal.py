@@ -32,10 +32,10 @@ class Directories:
         if local is None:
             topic = self._state.image.topic_by_id(key[0])
             assert topic is not None, "a partition's topic is created before it"
-            local = self._add(Local(topic=topic.name, topic_id=key[0], partition=key[1]))
+            local = self._add_partition(Local(topic=topic.name, topic_id=key[0], partition=key[1]))
         return local
 
-    def _add(self, local: Local) -> Local:
+    def _add_partition(self, local: Local) -> Local:
         self._state.add_partition(local)
         self._of_topic.setdefault(local.topic_id, {})[local.key] = None
         self._named.setdefault(local.directory, []).append(local.key)
@@ -67,7 +67,7 @@ class Directories:
         """The partitions that have, had or will have this directory."""
         return list(self._named.get(directory, ()))
 
-    def try_claim(self, local: Local) -> bool:
+    def try_claim_directory_name(self, local: Local) -> bool:
         """Whether this partition owns the directory's name. The partition takes a name that is free."""
         return self._owners.setdefault(local.directory, local.key) == local.key
 
@@ -80,7 +80,7 @@ class Directories:
         owner = self._state.locals.get(self._owners.get(local.directory, local.key))
         return owner is not None and owner is not local and owner.role is None
 
-    def remove(self, local: Local, *, keep: bool = False) -> None:
+    def request_directory_removal(self, local: Local, *, keep: bool = False) -> None:
         """Have the directory put out of the way; no actor holds it any more."""
         local.removing, image = True, self._state.image
         # Metadata that was rolled back lacks partitions which were never deleted.
@@ -102,9 +102,9 @@ class Directories:
         key = (actor.topic_id, actor.partition)
         if key in state.locals or state.image.topic_by_id(actor.topic_id) is not None:
             return
-        local = self._add(Local(topic=actor.id.topic, topic_id=actor.topic_id, partition=actor.partition))
+        local = self._add_partition(Local(topic=actor.id.topic, topic_id=actor.topic_id, partition=actor.partition))
         self._owners[local.directory] = key
-        self.remove(local)
+        self.request_directory_removal(local)
 
     def set_aside_lost_log(self, local: Local, now: float) -> bool:
         """Begin a follower's lost log afresh, once this node has left ISR and ELR and another node leads.
@@ -119,7 +119,7 @@ class Directories:
             return True
         if partition.leader >= 0 and now >= local.aside_at:
             local.aside_at = now + local.rule.offline_s
-            self.remove(local, keep=True)
+            self.request_directory_removal(local, keep=True)
         elif partition.leader >= 0 and local.retry_at is None:
             # The log is lost again too soon, and no other event will bring the next attempt.
             local.schedule_retry(local.aside_at)

@@ -51,7 +51,7 @@ class Replicas(Owner):
 
     # Reconciling
 
-    def reconcile(self, key: Key, now: float) -> None:
+    def reconcile_partition(self, key: Key, now: float) -> None:
         """Compare one partition's desired state with what runs, and take the next step towards it."""
         self._reconcile_replica(key, now)
         self._companions.on_leader_changed(key, now)
@@ -59,7 +59,7 @@ class Replicas(Owner):
     def reconcile_all(self, now: float) -> None:
         """Reconcile all partitions, and end the actors that have none."""
         for key in list(self._state.locals):
-            self.reconcile(key, now)
+            self.reconcile_partition(key, now)
         for actor in list(self._state.actors.values()):
             self._stop_orphan(actor, now)
 
@@ -68,7 +68,7 @@ class Replicas(Owner):
         if local is None or not self._state.can_reconcile:
             return
         partition = self._state.image.partition(*key)
-        holders = self._state.directory_holders(local)
+        holders = self._state.actors_holding_directory(local)
         for actor in holders:
             # An actor that has not said hello may be the right actor; its deadline limits the wait.
             mine = actor.topic_id == local.topic_id
@@ -83,8 +83,8 @@ class Replicas(Owner):
         if holders or local.removing or local.mending:
             return
         if local.role is None:
-            if self.directories.try_claim(local):
-                self.directories.remove(local)
+            if self.directories.try_claim_directory_name(local):
+                self.directories.request_directory_removal(local)
             elif not self.directories.is_being_freed(local):
                 self._drop_partition(key, now)
         elif local.damage:
@@ -92,7 +92,7 @@ class Replicas(Owner):
                 self.quarantine.start_repair_if_ready(local)
         elif local.role == FOLLOWER and local.lost:
             if self.directories.set_aside_lost_log(local, now):
-                self.starts.report_down(local)
+                self.starts.report_replica_down(local)
         else:
             self.starts.queue_start(key)
 
@@ -110,22 +110,22 @@ class Replicas(Owner):
             self._drop_partition(key, now)
         elif local is not None:
             self.directories.on_renamed_aside(local, failed=event.failed, now=now)
-            self.reconcile(key, now)
+            self.reconcile_partition(key, now)
 
     def on_stray_directory(self, key: Key, now: float) -> None:
         """Remove a directory that is assigned elsewhere. If the partition comes back meanwhile, its start waits."""
         if self._state.image.topic_by_id(key[0]) is not None and self._state.caught_up:
             self.directories.get_or_add_partition(key)
-            self.reconcile(key, now)
+            self.reconcile_partition(key, now)
 
     def _drop_partition(self, key: Key, now: float) -> None:
         """Forget this partition. Other partitions that wait for its directory's name may go on."""
-        self.starts.forget(key)
+        self.starts.forget_partition(key)
         # Partitions that are to be removed come first: the files in the directory may be theirs.
         for other in sorted(
             self.directories.drop_partition(key), key=lambda other: self._state.locals[other].role is not None
         ):
-            self.reconcile(other, now)
+            self.reconcile_partition(other, now)
 
     def on_timer(self, now: float) -> None:
         """Try again where a pause is over, and deal with overdue actors."""
@@ -133,7 +133,7 @@ class Replicas(Owner):
         for local in self._state.retries.pop_due(now):
             if local.retry_at is not None and local.retry_at <= now:
                 local.retry_at = None
-                self.reconcile(local.key, now)
+                self.reconcile_partition(local.key, now)
         self.actors.on_timer(now)
 
     # What the actors do
@@ -142,9 +142,9 @@ class Replicas(Owner):
         """A Partition or Replica has connected, and is not on its way out."""
         local = self._local_partition_of(actor)
         if local is not None:
-            self.directories.try_claim(local)
-            self.reconcile(local.key, now)
-            self.updates.send_config(local)
+            self.directories.try_claim_directory_name(local)
+            self.reconcile_partition(local.key, now)
+            self.updates.send_topic_config_if_changed(local)
             self.updates.send_slice_if_changed(local)
         else:
             self._stop_orphan(actor, now)
@@ -180,7 +180,7 @@ class Replicas(Owner):
                     self._on_actor_failed(local, actor, event, now)
                 if actor.id.kind == LEADER and actor.epoch is not None:
                     self._outbox.emit(ToGateways(message=local.stopped_message(actor.epoch)))
-            self.reconcile(key, now)
+            self.reconcile_partition(key, now)
 
     def _on_actor_failed(self, local: Local, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
@@ -190,7 +190,7 @@ class Replicas(Owner):
         elif event.status == EXIT_STORAGE:
             self._take_offline(local, KafkaStorageError.code, now)
         if local.lost or local.retry_at is not None or not actor.ran:
-            self.starts.report_down(local)
+            self.starts.report_replica_down(local)
 
     def _take_offline(self, local: Local, code: int, now: float) -> None:
         """Take the partition offline: a restart would not help. A failed log with other replicas counts as lost."""
@@ -202,7 +202,7 @@ class Replicas(Owner):
         """Report a leader that recovers for long, or a follower that does not make way: another replica may lead."""
         local = self._local_partition_of(actor)
         if local is not None and local.role == LEADER:
-            self.starts.report_down(local)
+            self.starts.report_replica_down(local)
 
     def _local_partition_of(self, actor: RunningActor) -> Local | None:
         if actor.topic_id is None or actor.partition is None:

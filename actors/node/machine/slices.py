@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import msgspec
 
 from ... import messages as m
-from ...metadata.features import JOURNAL, LOG_REPORTS, all_support
+from ...metadata.features import JOURNAL, LOG_REPORTS, all_nodes_support_level
 from ...metadata.image import (
     LOSS,
     BrokerChanged,
@@ -40,7 +40,7 @@ class SlicePeers:
         if self._changed != image.brokers_changed:
             self._changed = image.brokers_changed
             self._known.clear()
-            self.all_report = all_support(image, LOG_REPORTS, 1)
+            self.all_report = all_nodes_support_level(image, LOG_REPORTS, 1)
         found = self._known.get(tuple(replicas))
         if found is None:
             found = self._known[tuple(replicas)] = {
@@ -48,7 +48,7 @@ class SlicePeers:
                     host=broker.cluster_host,
                     port=broker.cluster_port,
                     broker_epoch=broker.broker_epoch,
-                    eligible=image.is_eligible(peer),
+                    eligible=image.is_eligible_for_isr(peer),
                 )
                 for peer in replicas
                 if peer != self.node and (broker := image.brokers.get(peer)) is not None
@@ -56,7 +56,7 @@ class SlicePeers:
         return found
 
 
-def make_slice(
+def build_partition_metadata_slice(
     image: MetadataImage, peers: SlicePeers, broker_epoch: int, applied: int, state: PartitionChanged, among: Shares
 ) -> m.Slice:
     """The slice of one partition, as this node's actor needs it."""
@@ -101,7 +101,7 @@ class Dirty:
         self._losses: list[str] = []
         self._topics: list[str] = []
 
-    def mark_affected(self, record: MetadataRecord) -> None:
+    def mark_affected_slices(self, record: MetadataRecord) -> None:
         """This record has been applied."""
         match record:
             case PartitionChanged():

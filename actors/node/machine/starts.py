@@ -52,13 +52,13 @@ class Starts:
         # The leaders of these partitions come first, then other leaders, then followers.
         self._queues: dict[str, OrderedDict[Key, None]] = {rank: OrderedDict() for rank in (HURRIED, LEADER, FOLLOWER)}
 
-    def forget(self, key: Key) -> None:
+    def forget_partition(self, key: Key) -> None:
         """Nothing of this partition is left here."""
         for queue in self._queues.values():
             queue.pop(key, None)
         self._hurried.discard(key)
-        self.grants.forget(key)
-        self.downs.forget(key)
+        self.grants.drop_queued_partition(key)
+        self.downs.drop_queued_partition(key)
 
     def queue_start(self, key: Key) -> None:
         """Queue this partition's start, or a request for its epoch, unless something else must come first."""
@@ -70,7 +70,7 @@ class Starts:
         else:
             self._queues[HURRIED if local.role == LEADER and key in self._hurried else local.role][key] = None
 
-    def prioritize(self, key: Key) -> None:
+    def prioritize_leader_start(self, key: Key) -> None:
         """A client waits for this partition: its next leader here starts before the others."""
         # The gateway may have read more of the metadata log than a Node that has just started.
         if key in self._state.locals or not self._state.can_reconcile:
@@ -91,11 +91,11 @@ class Starts:
         # When the host is about to be stopped, no leader counts on its followers any more.
         if local.damage or (local.role == FOLLOWER and (local.lost or self._beats.stopping)):
             return False
-        return not self._state.directory_holders(local) and self._directories.try_claim(local)
+        return not self._state.actors_holding_directory(local) and self._directories.try_claim_directory_name(local)
 
     # The controller
 
-    def report_down(self, local: Local) -> None:
+    def report_replica_down(self, local: Local) -> None:
         """Report this replica as down if its log is lost or another can lead. A start here awaits the decision."""
         image = self._state.image
         partition = image.partition(*local.key)
@@ -103,7 +103,9 @@ class Starts:
             return
         if local.damage and local.maybe_torn and partition.needs_log_comparison:
             return  # this may be the only good copy, so it stays in the ELR while it is mended
-        others = any(node != self._state.node and image.is_eligible(node) for node in (*partition.isr, *partition.elr))
+        others = any(
+            node != self._state.node and image.is_eligible_for_isr(node) for node in (*partition.isr, *partition.elr)
+        )
         if local.lost or local.damage or (local.role == LEADER and others):
             self.downs.queue_report(local.key, lost=local.lost, damaged=bool(local.damage))
 
@@ -124,7 +126,7 @@ class Starts:
     def _schedule_grant_retry(self, key: Key, now: float, pause_s: float) -> None:
         """The partition's request is over. Without a new epoch, the next request follows after a pause."""
         local, partition = self._state.locals.get(key), self._state.image.partition(*key)
-        if local is None or local.role != LEADER or partition is None or self._state.directory_holders(local):
+        if local is None or local.role != LEADER or partition is None or self._state.actors_holding_directory(local):
             return
         if local.unused_epoch == partition.leader_epoch:
             self.queue_start(key)
@@ -143,7 +145,7 @@ class Starts:
                 if request is not None:
                     self._outbox.emit(request)
 
-    def start_waiting(self, now: float) -> int:
+    def start_waiting_actors(self, now: float) -> int:
         """Start waiting actors, up to the limit of concurrent starts. Returns how many more may start."""
         state = self._state
         room = self.starts_max - self._actors.starting_count
@@ -181,8 +183,8 @@ class Starts:
             topic_id=local.topic_id,
             partition=local.partition,
             epoch=partition.leader_epoch if local.role == LEADER else None,
-            configs=state.image.topic_configs(local.topic),
-            slice=self._updates.slice_of(key),
+            configs=state.image.effective_topic_configs(local.topic),
+            slice=self._updates.partition_metadata_slice(key),
             restarts=local.restarts,
         )
         self._actors.on_start_requested(RunningActor.from_start(start), now)

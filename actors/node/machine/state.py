@@ -37,7 +37,7 @@ class NodeState:
         self.quorum_leader = event.leader
         return not (event.snapshot and self.image.is_stale_snapshot(self.applied, event.next_offset, event.records))
 
-    def restore(self, snapshot: m.Committed) -> None:
+    def restore_image_from_snapshot(self, snapshot: m.Committed) -> None:
         """Replace the image."""
         self.image = self.image.build_from_snapshot(snapshot.records)
 
@@ -58,7 +58,7 @@ class NodeState:
         if self._fresh_from is None:
             self._fresh_from = event.committed
 
-    def unregister(self) -> None:
+    def clear_broker_epoch(self) -> None:
         """The controller has refused this node's broker epoch."""
         self.broker_epoch = None
 
@@ -96,7 +96,7 @@ class NodeState:
     @property
     def is_only_eligible_node(self) -> bool:
         """Whether no other node could lead."""
-        return not any(self.image.is_eligible(node) for node in self.image.brokers if node != self.node)
+        return not any(self.image.is_eligible_for_isr(node) for node in self.image.brokers if node != self.node)
 
     def desired_role(self, partition: PartitionChanged | None) -> str | None:
         """The kind of actor that this node should run for the partition."""
@@ -113,14 +113,14 @@ class NodeState:
             return False
         return local.role == LEADER or partition.leader >= 0 or partition.needs_log_comparison
 
-    def is_spare(self, local: Local) -> bool:
+    def is_replica_dispensable(self, local: Local) -> bool:
         """Whether another replica leads, and no election counts on this one."""
         partition = self.image.partition(*local.key)
         if partition is None or local.role != FOLLOWER or partition.leader < 0:
             return False
         return self.node not in (*partition.isr, *partition.elr)
 
-    def directory_holders(self, local: Local) -> list[RunningActor]:
+    def actors_holding_directory(self, local: Local) -> list[RunningActor]:
         """The actors that hold this partition's directory, or are about to."""
         found = (self.actors.get(f"{LEADER}/{local.directory}"), self.actors.get(f"{FOLLOWER}/{local.directory}"))
         return [actor for actor in found if actor is not None]

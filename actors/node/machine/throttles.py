@@ -33,10 +33,12 @@ def count_throttled_replicas(image: MetadataImage) -> Shares:
     for name in image.throttled:
         topic = image.topic(name)
         for partition in topic.partitions.values() if topic is not None else ():
-            behind = [node for node in partition.replicas if node not in partition.isr and image.is_eligible(node)]
+            behind = [
+                node for node in partition.replicas if node not in partition.isr and image.is_eligible_for_isr(node)
+            ]
             if partition.leader < 0 or not behind:
                 continue
-            configs = image.configs_of("topic", name)
+            configs = image.config_overrides("topic", name)
             followers.update(
                 node for node in behind if _is_replica_listed(configs.get(FOLLOWERS, ""), partition.partition, node)
             )
@@ -51,7 +53,7 @@ def replica_throttle_rate(
     """Bytes a second for ``node``'s replica of this partition; 0 for no limit, as for all that are in the ISR."""
     if node in partition.isr or topic.name not in image.throttled:
         return 0
-    configs = image.configs_of("topic", topic.name)
+    configs = image.config_overrides("topic", topic.name)
     rates = []
     if _is_replica_listed(configs.get(FOLLOWERS, ""), partition.partition, node):
         rates.append(_rate_per_replica(image, node, FOLLOWER_RATE, among.followers))
@@ -70,5 +72,5 @@ def _rate_per_replica(image: MetadataImage, node: int, key: str, among: dict[int
 
     A replica that is not counted, because its node is about to be let in, gets as much as each counted replica.
     """
-    value = image.configs_of("broker", str(node)).get(key, image.configs_of("broker", "").get(key))
+    value = image.config_overrides("broker", str(node)).get(key, image.config_overrides("broker", "").get(key))
     return None if value is None else max(1, int(value) // max(1, among.get(node, 0)))

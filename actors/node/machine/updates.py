@@ -12,7 +12,7 @@ from ...metadata.image import Key, MetadataImage
 from .events import Tell
 from .local import Local, RunningActor
 from .outbox import Outbox
-from .slices import Dirty, SlicePeers, is_same_slice, make_slice
+from .slices import Dirty, SlicePeers, build_partition_metadata_slice, is_same_slice
 from .state import NodeState
 from .throttles import NOBODY, Shares, count_throttled_replicas
 
@@ -29,12 +29,12 @@ class Updates:
         self._shares_of: tuple[MetadataImage, int] | None = None
         self._shared: Shares = NOBODY
 
-    def send_config(self, local: Local | None) -> None:
+    def send_topic_config_if_changed(self, local: Local | None) -> None:
         """Send the actor its topic's configuration, if the actor may have an older configuration and is connected."""
         actor = self._reachable_actor(local)
         if local is None or actor is None:
             return
-        configs = self._state.image.topic_configs(local.topic)
+        configs = self._state.image.effective_topic_configs(local.topic)
         if actor.configs != configs:
             actor.configs = configs
             message = m.Configure(configs=configs)
@@ -43,7 +43,7 @@ class Updates:
     def send_all_configs(self) -> None:
         """Any topic's configuration may have changed."""
         for local in self._state.locals.values():
-            self.send_config(local)
+            self.send_topic_config_if_changed(local)
 
     def send_changed_slices(self) -> None:
         """Tell the actors what has changed of their partitions, all at once."""
@@ -72,18 +72,18 @@ class Updates:
         last = actor.slice
         if last is not None and (last.applied, last.broker_epoch) == (state.applied, state.broker_epoch):
             return
-        newest = self.slice_of(local.key)
+        newest = self.partition_metadata_slice(local.key)
         if newest is not None and not is_same_slice(last, newest):
             actor.slice = newest
             self._outbox.emit(Tell(actor=actor.name, incarnation=actor.incarnation, message=newest))
 
-    def slice_of(self, key: Key) -> m.Slice | None:
+    def partition_metadata_slice(self, key: Key) -> m.Slice | None:
         """The present slice of this partition."""
         state = self._state
         partition = state.image.partition(*key)
         if partition is None or state.broker_epoch is None:
             return None
-        return make_slice(
+        return build_partition_metadata_slice(
             state.image, self._peers, state.broker_epoch, state.applied, partition, self._throttle_shares()
         )
 

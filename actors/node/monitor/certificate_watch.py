@@ -22,7 +22,7 @@ CHECK_S = 600.0
 READ_S = 0.5
 
 
-def read_certificate_ends(config: Config) -> dict[str, float | None]:
+def read_certificate_expiry_times(config: Config) -> dict[str, float | None]:
     """When each file of certificates or authorities expires; None if it is unreadable. Blocking."""
     ends = {
         file: certificate_expiry(file, authorities=True)
@@ -54,7 +54,7 @@ class CertificateWatch(Component):
         if config.cert_files():
             self._on_timer()
 
-    async def warnings(self) -> list[str]:
+    async def expiry_warnings(self) -> list[str]:
         """The present warnings."""
         if self._config.cert_files():
             await asyncio.wait([self._start_check()], timeout=READ_S)
@@ -66,11 +66,11 @@ class CertificateWatch(Component):
 
     def _start_check(self) -> asyncio.Task[None]:
         if self._checking is None or self._checking.done():
-            self._checking = self.spawn(self._check_files())
+            self._checking = self.spawn(self._log_expiring_certificates())
         return self._checking
 
-    async def _check_files(self) -> None:
-        ends = await asyncio.to_thread(read_certificate_ends, self._config)
+    async def _log_expiring_certificates(self) -> None:
+        ends = await asyncio.to_thread(read_certificate_expiry_times, self._config)
         now = self.loop.time()
         recent = {text: at for text, at in self._logged_at.items() if now - at < DAY_S}
         found = certificate_warnings(self._node, ends, self._system.unskewed_now_ms() / 1000)

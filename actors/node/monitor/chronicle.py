@@ -178,15 +178,17 @@ class Chronicle:
         name = f"{topic}-{now.partition}"
         logged = self._node == (now.leader if now.leader >= 0 else self._quorum_leader)
 
-        def add_event(level: Level, kind: str, text: str, **fields: int | list[int]) -> None:
+        def add_partition_event(level: Level, kind: str, text: str, **fields: int | list[int]) -> None:
             self._add_event(level, f"partition.{kind}", text, logged, topic=topic, partition=now.partition, **fields)
 
         if now.leader < 0 <= before.leader:
-            add_event("info" if before.leader in stopping else "error", "offline", f"{name} has no leader")
+            add_partition_event("info" if before.leader in stopping else "error", "offline", f"{name} has no leader")
         elif now.leader >= 0 and now.leader_epoch != before.leader_epoch:
             unclean = now.recovering and not before.recovering
             text = f"node {now.leader} leads {name} in epoch {now.leader_epoch}" + " and may lack records" * unclean
-            add_event("error" if unclean else "info", "leader", text, leader=now.leader, epoch=now.leader_epoch)
+            add_partition_event(
+                "error" if unclean else "info", "leader", text, leader=now.leader, epoch=now.leader_epoch
+            )
             # The actor of the other role does not come back.
             self._failed.pop(f"{'replica' if now.leader == self._node else 'partition'}/{name}", None)
         if now.needs_log_comparison and now.ends != before.ends:
@@ -194,16 +196,20 @@ class Chronicle:
             text = (
                 f"{name} waits for the log of node {' or '.join(map(str, awaited or now.elr))} before a replica leads"
             )
-            add_event("info", "waiting", text, nodes=awaited)
+            add_partition_event("info", "waiting", text, nodes=awaited)
         for node in before.isr:
             if node not in now.isr:
                 level: Level = "info" if node in stopping or node not in now.replicas else "warning"
-                add_event(level, "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr)
+                add_partition_event(
+                    level, "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr
+                )
         for node in now.isr:
             if node not in before.isr:
-                add_event("info", "isr_expanded", f"node {node} has joined the ISR of {name}", node=node, isr=now.isr)
+                add_partition_event(
+                    "info", "isr_expanded", f"node {node} has joined the ISR of {name}", node=node, isr=now.isr
+                )
         if now.replicas != before.replicas:
-            add_event("info", "replicas", f"{name} has the replicas {now.replicas}", replicas=now.replicas)
+            add_partition_event("info", "replicas", f"{name} has the replicas {now.replicas}", replicas=now.replicas)
 
     # The actors of this node
 
@@ -266,7 +272,7 @@ class Chronicle:
         """A group rebalances. That is a warning if the coordinator had to remove a member."""
         level: Level = "warning" if caused.cause in ("expired", "late") else "info"
         event = self._add_event(level, REBALANCE, format_rebalance(caused), False, **rebalance_fields(caused))
-        if line := self._rebalance_lines.filter_event(event):
+        if line := self._rebalance_lines.rate_limit_event(event):
             self._write(line)
 
     def record_offset_expiry(self, expiry: m.OffsetsExpired) -> None:

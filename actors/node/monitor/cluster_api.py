@@ -19,12 +19,12 @@ from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, TOPIC, Permissions
-from ..machine.figures import cluster_row
+from ..machine.figures import build_cluster_summary
 from .events_api import get_events
-from .mirror_figures import count_stopped_partitions, describe_all
+from .mirror_figures import count_stopped_partitions, describe_all_mirrors
 from .queries import Listing, Named, require_topic
 from .service import Monitor
-from .tier_figures import Reports, gather_tiers
+from .tier_figures import Reports, gather_tiering_reports
 from .user_rights import UserRights
 
 PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
@@ -43,8 +43,8 @@ class ClusterApi:
         self._now_ms = monitor.peers.system.now_ms
         self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._fetch_log_ends)
         self._clients = Recent(self._fetch_client_stats)
-        self._tiers = Recent(lambda: gather_tiers(monitor.peers, CLIENTS_S))
-        self._mirrors = Recent(lambda: describe_all(monitor))
+        self._tiers = Recent(lambda: gather_tiering_reports(monitor.peers, CLIENTS_S))
+        self._mirrors = Recent(lambda: describe_all_mirrors(monitor))
         self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
         self.routes: list[Route] = [
             Route("/api/overview", Need.READ, self._get_overview, for_users=True),
@@ -62,15 +62,15 @@ class ClusterApi:
         return await self._monitor.offsets.query_nodes(m.DescribeLogs(clients=True), CLIENTS_S), at_ms
 
     async def _tier_reports(self) -> Reports:
-        return await self._tiers.get() if self._monitor.node_state.image.uses_store else {}
+        return await self._tiers.get_or_refresh() if self._monitor.node_state.image.uses_remote_storage else {}
 
     async def _get_overview(self, call: Call) -> object:
-        asked = self._clients.get(), self._tier_reports(), self._mirrors.get()
+        asked = self._clients.get_or_refresh(), self._tier_reports(), self._mirrors.get_or_refresh()
         (answers, at_ms), tiers, mirrors = await asyncio.gather(*asked)
         node_state = self._monitor.node_state
         version = (node_state.image.version, node_state.quorum_leader)
         if self._cluster is None or self._cluster[0] != version:
-            self._cluster = (version, cluster_row(node_state.image, node_state.quorum_leader))
+            self._cluster = (version, build_cluster_summary(node_state.image, node_state.quorum_leader))
         rights, whole = self._users.permissions_for(call), self._cluster[1]
         cluster = msgspec.structs.asdict(
             whole if rights.access is None else await self._restrict_to_visible(whole, rights)
@@ -134,10 +134,10 @@ class ClusterApi:
 
     async def _list_topics(self, call: Call) -> object:
         query = call.parse_query(Listing)
-        logs, at_ms = await self.logs.get()
+        logs, at_ms = await self.logs.get_or_refresh()
         rights, match = self._users.permissions_for(call), query.match.lower()
 
-        def rank_topic(topic: Topic) -> tuple[int, bool, str, str, Topic]:
+        def topic_sort_key(topic: Topic) -> tuple[int, bool, str, str, Topic]:
             problems = (self._partition_problem(topic, state, rights) for state in topic.partitions.values())
             worst = min(problems, key=_RANKS.__getitem__, default="")
             return _RANKS[worst], topic.internal, topic.name, worst, topic
@@ -145,7 +145,7 @@ class ClusterApi:
         await wait_for_time_slice()
         ranks = sorted(
             await map_in_time_slices(
-                rank_topic, (row for row in await self._visible_topics(rights) if match in row.name.lower())
+                topic_sort_key, (row for row in await self._visible_topics(rights) if match in row.name.lower())
             )
         )
         page, sizes = ranks[query.skip : query.skip + query.limit], rights.allows(DESCRIBE, CLUSTER)
@@ -165,7 +165,7 @@ class ClusterApi:
         query = call.parse_query(Named)
         rights = self._users.require_permission(call, DESCRIBE, TOPIC, query.name)
         sizes = rights.allows(DESCRIBE, CLUSTER)
-        (logs, at_ms), reports = await asyncio.gather(self.logs.get(), self._tier_reports())
+        (logs, at_ms), reports = await asyncio.gather(self.logs.get_or_refresh(), self._tier_reports())
         image = self._monitor.node_state.image
         topic = require_topic(image, query.name)
         tiers = [row for found in reports.values() for row in found.partitions if sizes and row.topic == topic.name]
@@ -194,8 +194,8 @@ class ClusterApi:
         summary["tiered"] = sizes and topic.topic_id in image.tiers
         summary["remote_size"] = sum(remote.values()) if len(remote) == len(rows) else None
         may = self._users.allowed_topic_actions(call, topic.name)
-        configs = image.topic_configs(topic.name) if "see_settings" in may else None
-        return {**summary, **query.page(rows), "configs": configs, "may": may, "at_ms": at_ms}
+        configs = image.effective_topic_configs(topic.name) if "see_settings" in may else None
+        return {**summary, **query.paginate(rows), "configs": configs, "may": may, "at_ms": at_ms}
 
 
 def _first_few_partitions(rows: list[PartitionRow]) -> list[PartitionRow]:

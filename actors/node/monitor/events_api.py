@@ -16,7 +16,7 @@ from ...runtime.cluster.permissions import EVERYTHING, Permissions
 from .chronicle import matches_query
 from .queries import Limit, Number, Query, Text
 from .service import Monitor
-from .user_rights import UserRights, restrict_event
+from .user_rights import UserRights, redact_event_for_user
 
 EVENTS_S = 0.4
 # The newest events of each node, among which those that a user may see are looked for.
@@ -50,7 +50,9 @@ async def list_events(monitor: Monitor, rights: Permissions, wanted: m.ListEvent
     events = [event for answer in answers.values() if answer for event in answer.events]
     events = sorted(events + monitor.chronicle.list_events(question), key=lambda event: event.at_ms)
     if rights is not EVERYTHING:
-        events = list(filter(None, await map_in_time_slices(lambda event: restrict_event(rights, event), events)))
+        events = list(
+            filter(None, await map_in_time_slices(lambda event: redact_event_for_user(rights, event), events))
+        )
     # An older node ignores ``group``. And a match in a hidden part of the text would give that part away.
     events = [event for event in events if matches_query(event, question)]
     return events[-wanted.limit :], [node for node in others if answers[node] is None]

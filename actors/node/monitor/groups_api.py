@@ -15,19 +15,19 @@ from logeion.console.attention import find_group_problems
 from logeion.console.progress import GroupVerdicts, Member, State, Totals, Verdict, sum_progress
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
-from logeion.wire.receipts import is_receipt
+from logeion.wire.receipts import is_receipt_group
 
 from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
-from ...rules.consumer_protocol import read_assigned_topics
-from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
+from ...rules.consumer_protocol import decode_assigned_topics
+from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name, partition_for_group
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC, Permissions
-from .attention_api import finding_row
+from .attention_api import finding_to_json
 from .queries import Listing, Named, Query
 from .service import Monitor
 from .user_rights import UserRights
-from .verdicts import Offsets, assess_group_progress, restrict_verdicts
+from .verdicts import Offsets, assess_group_progress, redact_verdicts_for_user
 
 INDEX_S = 2.0
 # The number of callers with different rights whose rows are kept.
@@ -108,15 +108,15 @@ class GroupsApi:
         self.routes: list[Route] = [
             Route("/api/groups", Need.READ, self._list_groups, for_users=True),
             Route("/api/group", Need.READ, self._get_group, for_users=True),
-            Route("/api/progress", Need.READ, self._list_verdicts, for_users=True),
+            Route("/api/progress", Need.READ, self._list_group_progress, for_users=True),
         ]
 
     async def _gather_offsets(self) -> _Gathered:
-        return _Gathered(await self._monitor.offsets.gather())
+        return _Gathered(await self._monitor.offsets.gather_cluster_offsets())
 
     async def _list_groups(self, call: Call) -> object:
         query = call.parse_query(GroupsQuery)
-        gathered = await self._gathered.get()
+        gathered = await self._gathered.get_or_refresh()
         image, rights = self._monitor.node_state.image, self._users.permissions_for(call)
         rows = await gathered.visible_rows(image, rights)
         await wait_for_time_slice()
@@ -132,13 +132,13 @@ class GroupsApi:
         }
         return {**page, "complete": offsets.all_groups, "left_out": left_out, "at_ms": offsets.at_ms}
 
-    async def _gather_group(self, name: str) -> tuple[m.GroupDescribed, Offsets]:
+    async def _fetch_group_with_offsets(self, name: str) -> tuple[m.GroupDescribed, Offsets]:
         """The group's description, and offsets that hold only this group. Raises ``HttpError``."""
         topic, ask = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers.request
         if topic is None or not topic.partitions:
             raise HttpError(404, f"there is no group {name}")
-        state = topic.partitions[partition_of(name, len(topic.partitions))]
-        index = (state.leader, index_socket(state.topic_id, state.partition))
+        state = topic.partitions[partition_for_group(name, len(topic.partitions))]
+        index = (state.leader, group_index_socket_name(state.topic_id, state.partition))
         try:
             described = await ask(*index, m.DescribeGroup(group=name), m.GroupDescribed, INDEX_S)
             if described.code:
@@ -159,23 +159,27 @@ class GroupsApi:
         if not any(assignee.topics for assignee in assignees):
             assignees = group.assignees
         group = replace(group, members=len(described.members), topics=topics, assignees=assignees)
-        logs, at_ms = await self._logs.get()
-        return described, await self._monitor.offsets.details.add_details(
+        logs, at_ms = await self._logs.get_or_refresh()
+        return described, await self._monitor.offsets.details.add_timestamps_and_transactions(
             Offsets(logs=logs, groups=[group], at_ms=at_ms)
         )
 
     async def _get_group(self, call: Call) -> object:
         query = call.parse_query(Named)
         rights = self._users.require_permission(call, DESCRIBE, GROUP, query.name)
-        described, offsets = await self._gather_group(query.name)
+        described, offsets = await self._fetch_group_with_offsets(query.name)
         group, image = offsets.groups[0], self._monitor.node_state.image
-        verdicts, hidden, members_hidden = restrict_verdicts(assess_group_progress(image, offsets, group), rights)
-        findings = list(map(finding_row, find_group_problems(query.name, verdicts, group.absent_ms, described=True)))
+        verdicts, hidden, members_hidden = redact_verdicts_for_user(
+            assess_group_progress(image, offsets, group), rights
+        )
+        findings = list(
+            map(finding_to_json, find_group_problems(query.name, verdicts, group.absent_ms, described=True))
+        )
         owned = Counter(row.member.id for row in verdicts if row.member)
         members = [] if members_hidden else list(map(_make_member, described.members))
         verdicts.sort(key=lambda row: (not row.standstill_ms, -(row.lag or 0)))
         return {
-            **query.page(await map_in_time_slices(_partition_row, verdicts)),
+            **query.paginate(await map_in_time_slices(_partition_row, verdicts)),
             **asdict(Totals() if hidden else sum_progress(verdicts)),
             "name": query.name,
             "state": described.state,
@@ -189,21 +193,25 @@ class GroupsApi:
             "at_ms": offsets.at_ms,
         }
 
-    async def _list_verdicts(self, call: Call) -> object:
+    async def _list_group_progress(self, call: Call) -> object:
         name, rights = call.parse_query(ProgressQuery).name, self._users.permissions_for(call)
         if name is None:
-            offsets = (await self._gathered.get()).offsets
+            offsets = (await self._gathered.get_or_refresh()).offsets
         else:
             self._users.require_permission(call, DESCRIBE, GROUP, name)
-            _, offsets = await self._gather_group(name)
+            _, offsets = await self._fetch_group_with_offsets(name)
 
-        def make_row(group: m.GroupPositions) -> GroupVerdicts | None:
+        def visible_group_progress(group: m.GroupPositions) -> GroupVerdicts | None:
             if not rights.allows(DESCRIBE, GROUP, group.group):
                 return None
-            visible = restrict_verdicts(assess_group_progress(self._monitor.node_state.image, offsets, group), rights)
+            visible = redact_verdicts_for_user(
+                assess_group_progress(self._monitor.node_state.image, offsets, group), rights
+            )
             return GroupVerdicts(group.group, visible.verdicts, group.absent_ms)
 
-        return {"rows": list(filter(None, await map_in_time_slices(make_row, offsets.groups_to_detail())))}
+        return {
+            "rows": list(filter(None, await map_in_time_slices(visible_group_progress, offsets.groups_to_detail())))
+        }
 
 
 def _make_list_entry(
@@ -213,7 +221,7 @@ def _make_list_entry(
     name = group.group
     if not rights.allows(DESCRIBE, GROUP, name):
         return None
-    if group.members or any(entry[2].attempts for entry in group.histories) or is_receipt(name):
+    if group.members or any(entry[2].attempts for entry in group.histories) or is_receipt_group(name):
         row = _group_row(image, offsets, group, rights)
         return Listed(
             (row.hidden, not row.standstill_ms, row.lag is not None, -(row.lag or 0), name), name, row.topics, group
@@ -237,12 +245,12 @@ def _make_list_entry(
 
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:
     """The group as far as the rights show it."""
-    verdicts, hidden, _ = restrict_verdicts(assess_group_progress(image, offsets, group), rights)
+    verdicts, hidden, _ = redact_verdicts_for_user(assess_group_progress(image, offsets, group), rights)
     names = sorted({row.topic for row in verdicts})
     if hidden:
         return GroupRow(group.group, None, names, None, None, None, hidden=True)
     committed = sum(row.committed or 0 for row in verdicts)
-    if is_receipt(group.group):
+    if is_receipt_group(group.group):
         verdicts = []
     worst = max((row.lag or 0 for row in verdicts), default=0)
     return GroupRow(group.group, group.members, names, committed, worst=worst, **asdict(sum_progress(verdicts)))
@@ -260,5 +268,5 @@ def _make_member(member: m.DescribedMember) -> Member:
 
 def _make_assignee(group: m.GroupDescribed, member: m.DescribedMember) -> m.Assignee:
     if group.protocol_type == "consumer" and member.assignment:
-        return m.Assignee(_make_member(member), read_assigned_topics(member.assignment), by_name=True)
+        return m.Assignee(_make_member(member), decode_assigned_topics(member.assignment), by_name=True)
     return m.Assignee(_make_member(member), {topic.topic_id: topic.partitions for topic in member.owned})

@@ -51,7 +51,7 @@ class Inspector:
         """A process has connected."""
         self._pids[hello.actor], self._states[hello.actor] = hello.pid, "starting"
 
-    def record_state(self, process: str, state: str) -> None:
+    def record_process_state(self, process: str, state: str) -> None:
         """A process has reported its state, or its lane has closed."""
         self._states[process] = state
 
@@ -92,7 +92,7 @@ class Inspector:
             return lane.peer.pid
         return entry.pid if entry is not None and entry.kind in ("supervisor", "node") else 0
 
-    async def request(self, process: str, message: Asked, timeout_s: float = ANSWER_S) -> m.AnyMessage:
+    async def query_process(self, process: str, message: Asked, timeout_s: float = ANSWER_S) -> m.AnyMessage:
         """The answer of a process, or of Node's own. Raises ``LaneError``."""
         if process == self._shell.spec.actor and self._shell.debug_requests is not None:
             return self._shell.debug_requests.handle_request(message)
@@ -100,21 +100,21 @@ class Inspector:
             raise LaneClosed(f"{process} does not run now")
         return await self._lanes[process].request(message, timeout_s=timeout_s)
 
-    async def request_all(self, message: Asked) -> list[m.AnyMessage]:
+    async def query_all_processes(self, message: Asked) -> list[m.AnyMessage]:
         """The answers that come in time. Node is first, so that its figures do not count these questions."""
 
-        async def try_request(process: str) -> m.AnyMessage | None:
+        async def try_query_process(process: str) -> m.AnyMessage | None:
             with contextlib.suppress(LaneError):
-                return await self.request(process, message)
+                return await self.query_process(process, message)
             return None
 
         return [
             answer
-            for answer in await asyncio.gather(*map(try_request, self.reachable_processes()))
+            for answer in await asyncio.gather(*map(try_query_process, self.reachable_processes()))
             if answer is not None
         ]
 
-    def send(self, process: str, message: Asked) -> None:
+    def send_to_process(self, process: str, message: Asked) -> None:
         """Send a message, which a paused process gets later."""
         if process in self._lanes:
             self._lanes[process].tell(message)
@@ -125,7 +125,7 @@ class Inspector:
         """All processes are asked: the actor may have run, or may start next, in any worker."""
         lines = {
             line
-            for answer in await self.request_all(message)
+            for answer in await self.query_all_processes(message)
             if isinstance(answer, m.LinesRead)
             for line in answer.lines
         }
@@ -139,7 +139,7 @@ class Inspector:
         """All actors of this host."""
         work: dict[str, m.Work] = {}
         owed: Counter[str] = Counter()
-        for answer in await self.request_all(m.Inspect()) if figures else ():
+        for answer in await self.query_all_processes(m.Inspect()) if figures else ():
             if isinstance(answer, m.Inspected):
                 work.update(answer.work)
                 owed.update(answer.owed)
@@ -180,7 +180,9 @@ class Inspector:
             handler_s=round(work.handler_s, 6),
             last_error=error,
             last_error_ms=at_ms,
-            memory=self._memory_of(row.pid) if figures and row.pid and row.id in self._machine.fixed else None,
+            memory=self._process_memory_bytes(row.pid)
+            if figures and row.pid and row.id in self._machine.fixed
+            else None,
         )
 
     def _load_failure_file(self, actor: str) -> None:
@@ -191,7 +193,7 @@ class Inspector:
             if failed == actor:
                 self.errors.record_error(actor, redact_bytes(text)[:SUMMARY_MAX], int(path.stat().st_mtime * 1000))
 
-    def _memory_of(self, pid: int) -> int:
+    def _process_memory_bytes(self, pid: int) -> int:
         if not self._memory:
             self._shell.call_later(MEMORY_S, self._memory.clear)
         if pid not in self._memory:

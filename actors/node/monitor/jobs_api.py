@@ -35,10 +35,12 @@ class JobsApi:
 
     async def _list_jobs(self, call: Call) -> object:
         query = call.parse_query(Listing)
-        found = [job for job in await self._jobs.get() if query.match.lower() in job.name.lower()]
+        found = [job for job in await self._jobs.get_or_refresh() if query.match.lower() in job.name.lower()]
         rights = self._users.permissions_for(call)
         seen = [job for job in found if rights.allows(READ, TOPIC, jobs.STATUS_PREFIX + job.name)]
-        return query.page([{**asdict(job), "may": self._users.allowed_program_actions(call, job.name)} for job in seen])
+        return query.paginate(
+            [{**asdict(job), "may": self._users.allowed_program_actions(call, job.name)} for job in seen]
+        )
 
     async def _fetch_jobs(self) -> list[jobs.Job]:
         topics = self._monitor.node_state.image.topics.values()

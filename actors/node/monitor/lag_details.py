@@ -11,8 +11,8 @@ from logeion.console.time_slices import Recent, map_in_time_slices
 
 from ... import messages as m
 from ...metadata.image import PartitionChanged
-from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
-from ...runtime.cluster.group_positions import find_offsets, find_owners
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket_name
+from ...runtime.cluster.group_positions import committed_offsets_by_partition, members_by_partition
 from .peers import Peers
 from .verdicts import Offsets
 
@@ -35,7 +35,7 @@ class LagDetails:
         self._timestamps: dict[Place, int] = {}
         self.transactions: Recent[tuple[list[m.TransactionEntry], bool]] = Recent(self._list_transactions)
 
-    async def add_details(self, offsets: Offsets) -> Offsets:
+    async def add_timestamps_and_transactions(self, offsets: Offsets) -> Offsets:
         """Fill in the timestamps and the transactions, as far as they arrive in time."""
         if len(self._timestamps) > CACHED_MAX:
             self._timestamps = {}
@@ -44,7 +44,9 @@ class LagDetails:
         producers: set[int] = set()
 
         def collect_needed_lookups(group: m.GroupPositions) -> None:
-            positions = dict.fromkeys(find_owners(group.assignees, image), 0) | find_offsets(group, image)
+            positions = dict.fromkeys(members_by_partition(group.assignees, image), 0) | committed_offsets_by_partition(
+                group, image
+            )
             for key, offset in positions.items():
                 log, state = offsets.logs.get(key), image.partition(*key)
                 if log and state and log.bounds.lag(offset) and (place := (*key, max(offset, log.start))) not in known:
@@ -59,7 +61,7 @@ class LagDetails:
         for answer in filter(None, await asyncio.gather(*map(self._ask_node, requests, requests.values()))):
             known.update(answer.timestamps)
         if producers:
-            entries, _ = await self.transactions.get()
+            entries, _ = await self.transactions.get_or_refresh()
             blocking = (entry for entry in entries if entry.producer_id in producers)
             offsets.transactions = {entry.producer_id: entry.transactional_id for entry in blocking}
         offsets.timestamps = known
@@ -69,12 +71,16 @@ class LagDetails:
         """The transactional ids with the oldest open transaction first, and whether these are all."""
         topic, entries = self._peers.image().topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
         partitions = topic.partitions.values() if topic else ()
-        whole = await asyncio.gather(*(self._add_entries(partition, entries) for partition in partitions))
+        whole = await asyncio.gather(
+            *(self._collect_coordinator_transactions(partition, entries) for partition in partitions)
+        )
         return sorted(entries, key=_start_time_key), all(whole)
 
-    async def _add_entries(self, state: PartitionChanged, entries: list[m.TransactionEntry]) -> bool:
+    async def _collect_coordinator_transactions(
+        self, state: PartitionChanged, entries: list[m.TransactionEntry]
+    ) -> bool:
         """Add the ids of one TransactionCoordinator; returns whether these are all."""
-        name, after = transactions_socket(state.topic_id, state.partition), ""
+        name, after = transactions_socket_name(state.topic_id, state.partition), ""
         while len(entries) < IDS_MAX:
             question = m.ListTransactions(after=after)
             page = await self._peers.try_request(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)

@@ -71,7 +71,7 @@ class LogSearch:
     def _batch_at(self, view: LogView, offset: int) -> ByteRange | None:
         state, self._aborted = self._state, None
         if offset >= state.local_start:
-            return view.slice(offset, 0, end_segment=state.segment, end_position=state.position)
+            return view.locate_batches(offset, 0, end_segment=state.segment, end_position=state.position)
         for chunk in self._chunks:
             if chunk.start <= offset < chunk.end:
                 with contextlib.suppress(FileNotFoundError):

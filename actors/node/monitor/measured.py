@@ -25,7 +25,7 @@ from ...kinds import KINDS, ActorId, kind_of
 from ...runtime.process.usage import process_usage
 from ...settings.config import Config
 from ...storage.sync_times import BOUNDS_S
-from .certificate_watch import read_certificate_ends
+from .certificate_watch import read_certificate_expiry_times
 from .chronicle import GAPS, Chronicle
 from .inspector import Inspector
 from .service import Monitor
@@ -53,7 +53,7 @@ class Totals:
         self._last: dict[str, float] = {}
         self._sums: dict[str, float] = defaultdict(float)
 
-    def add(self, counters: Mapping[str, float], *, whole: bool) -> dict[str, float]:
+    def accumulate_counters(self, counters: Mapping[str, float], *, whole: bool) -> dict[str, float]:
         """Take the counters by actor; returns the sums. Unless they are ``whole``, a missing actor may still run."""
         for actor, value in counters.items():
             last = self._last.get(actor, 0.0)
@@ -75,14 +75,14 @@ class Measured:
         # The answers of two scrapes must not overtake each other: a lower counter means a restart.
         self._scraping = asyncio.Lock()
 
-    async def metrics(self) -> list[Metric]:
+    async def collect_metrics(self) -> list[Metric]:
         """All these metrics. The figures of a process that does not answer in time are left out."""
         question, offsets = m.DescribeLogs(own=True), self._monitor.offsets
         async with self._scraping:
             processes = self._inspector.reachable_processes()
-            inspected = await self._inspector.request_all(m.Inspect())
+            inspected = await self._inspector.query_all_processes(m.Inspect())
             stalled, certificates, syncs, workers, gateways, of_host = await asyncio.gather(
-                offsets.stalled.get(),
+                offsets.stalled.get_or_refresh(),
                 asyncio.to_thread(_certificate_expiry_metric, self._config),
                 offsets.gather_sync_times(),
                 offsets.query_processes("worker", question),
@@ -100,7 +100,7 @@ class Measured:
                 *_refusal_metrics(gateways),
                 certificates,
                 unlabelled_metric("logeion_partitions_stalled", len(stalled)),
-                *log_metrics(names, logs, self._late_ms),
+                *partition_log_metrics(names, logs, self._late_ms),
                 *self._process_metrics(used),
                 *of_host,
                 _sync_time_metric(syncs),
@@ -129,7 +129,7 @@ class Measured:
             ("kafka_server_kafkaserver_linux_disk_read_bytes", "read"),
             ("kafka_server_kafkaserver_linux_disk_write_bytes", "written"),
         ):
-            sums = self._totals[name].add(
+            sums = self._totals[name].accumulate_counters(
                 {actor: getattr(report, field) for actor, report in used.items()}, whole=False
             )
             yield unlabelled_metric(name, sum(sums.values()))
@@ -158,7 +158,7 @@ class Measured:
         ).items():
             waiting[kind_of(actor)] += count
         seconds = {actor: actor_work.handler_s for actor, actor_work in work.items()}
-        handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
+        handlers = self._totals["handlers"].accumulate_counters(seconds, whole=len(answers) == asked)
         restarts = self._inspector.restart_counts()
         yield one_label_metric("logeion_actor_waiting_messages", waiting)
         yield one_label_metric("logeion_actor_handler_seconds_total", handlers)
@@ -174,11 +174,11 @@ def _client_metrics(names: dict[str, str], gateways: dict[str, m.LogsDescribed])
         if topic_id in names
     ]
 
-    def samples(field: str) -> Iterator[Sample]:
+    def traffic_samples(field: str) -> Iterator[Sample]:
         return ((labels, getattr(traffic, field)) for labels, traffic in rows)
 
     for name, field in _TRAFFIC.items():
-        yield make_labelled_metric(f"kafka_server_brokertopicmetrics_{name}_total", samples(field))
+        yield make_labelled_metric(f"kafka_server_brokertopicmetrics_{name}_total", traffic_samples(field))
     connections = Counter[str]()
     for answer in gateways.values():
         connections.update(answer.connections)
@@ -221,25 +221,26 @@ def _histogram_samples(
 
 def _certificate_expiry_metric(config: Config) -> Metric:
     """Blocking."""
-    ends = read_certificate_ends(config)
+    ends = read_certificate_expiry_times(config)
     name = "logeion_certificate_expiry_timestamp_seconds"
     return one_label_metric(name, {file: end or 0 for file, end in ends.items()})
 
 
-def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:
+def partition_log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:
     """The sizes and open transactions of these logs; ``names`` are those of the topics, by id."""
 
-    def labels(log: m.LogEnds) -> str:
+    def partition_labels(log: m.LogEnds) -> str:
         return format_partition_labels(names[log.topic_id], log.partition)
 
     held = [log for log in logs if log.held_back]
     return [
-        make_labelled_metric("kafka_log_log_size", ((labels(log), log.size) for log in logs)),
+        make_labelled_metric("kafka_log_log_size", ((partition_labels(log), log.size) for log in logs)),
         make_labelled_metric(
-            "kafka_cluster_partition_laststableoffsetlag", ((labels(log), log.held_back) for log in held)
+            "kafka_cluster_partition_laststableoffsetlag", ((partition_labels(log), log.held_back) for log in held)
         ),
         make_labelled_metric(
-            "logeion_transaction_idle_seconds", ((labels(log), log.transaction_idle_ms / 1000) for log in held)
+            "logeion_transaction_idle_seconds",
+            ((partition_labels(log), log.transaction_idle_ms / 1000) for log in held),
         ),
         unlabelled_metric(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",

@@ -10,7 +10,13 @@ from logeion.console.time_slices import Recent, wait_for_time_slice
 from logeion.wire.mirrors import MirrorDescription
 
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE
-from .mirror_figures import STATES, count_partitions_by_state, describe_all, lag_of, state_of
+from .mirror_figures import (
+    STATES,
+    count_partitions_by_state,
+    describe_all_mirrors,
+    lag_if_reliable,
+    partition_display_state,
+)
 from .queries import Listing, Named
 from .service import Monitor
 from .user_rights import UserRights
@@ -32,9 +38,11 @@ class MirrorsApi:
 
     async def _fetch_mirrors(self) -> tuple[Gathered, int]:
         at_ms, gathered = self._monitor.peers.system.now_ms(), Gathered()
-        for mirror in await describe_all(self._monitor):
+        for mirror in await describe_all_mirrors(self._monitor):
             await wait_for_time_slice()
-            mirror.partitions.sort(key=lambda row: (STATES.index(state_of(row)), -(lag_of(row) or 0)))
+            mirror.partitions.sort(
+                key=lambda row: (STATES.index(partition_display_state(row)), -(lag_if_reliable(row) or 0))
+            )
             await wait_for_time_slice()
             gathered[mirror.definition.name] = (_summarize_mirror(mirror), mirror)
         return gathered, at_ms
@@ -42,19 +50,19 @@ class MirrorsApi:
     async def _list_mirrors(self, call: Call) -> object:
         query = call.parse_query(Listing)
         self._users.require_permission(call, DESCRIBE, CLUSTER)
-        gathered, at_ms = await self._mirrors.get()
+        gathered, at_ms = await self._mirrors.get_or_refresh()
         rows = [summary for name, (summary, _) in gathered.items() if query.match.lower() in name.lower()]
-        return {**query.page(rows), "at_ms": at_ms}
+        return {**query.paginate(rows), "at_ms": at_ms}
 
     async def _get_mirror(self, call: Call) -> object:
         query = call.parse_query(Named)
         self._users.require_permission(call, DESCRIBE, CLUSTER)
-        gathered, at_ms = await self._mirrors.get()
+        gathered, at_ms = await self._mirrors.get_or_refresh()
         if query.name not in gathered:
             raise HttpError(404, f"there is no mirror {query.name}")
         (summary, mirror), match = gathered[query.name], query.match.lower()
         found = [row for row in mirror.partitions if match in row.topic.lower()]
-        rows = [asdict(row) | {"lag": lag_of(row)} for row in found[query.skip : query.skip + query.limit]]
+        rows = [asdict(row) | {"lag": lag_if_reliable(row)} for row in found[query.skip : query.skip + query.limit]]
         details = {"problems": mirror.problems, "notes": mirror.notes}
         return {**summary, **details, "total": len(found), "rows": rows, "at_ms": at_ms}
 
@@ -62,7 +70,7 @@ class MirrorsApi:
 def _summarize_mirror(mirror: MirrorDescription) -> dict[str, object]:
     """``lag`` is the sum of the known lags, and ``problem`` the most urgent one."""
     definition, rows = mirror.definition, mirror.partitions
-    lags = [lag for lag in map(lag_of, rows) if lag is not None]
+    lags = [lag for lag in map(lag_if_reliable, rows) if lag is not None]
     errors = (f"{row.topic}-{row.partition}: {row.error}" for row in rows if row.error)
     return {
         "name": definition.name,

@@ -48,7 +48,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
                         positions,
                     )
 
-    def position_samples() -> Iterator[Sample]:
+    def committed_offset_samples() -> Iterator[Sample]:
         for labels, _, found in group_topic_positions():
             for partition, offset in found:
                 yield f'{{{labels},partition="{partition}"}}', offset
@@ -60,11 +60,11 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
                 if log is not None:
                     yield f'{{{labels},partition="{partition}"}}', log.bounds.lag(offset)
 
-    def position_sums() -> Iterator[Sample]:
+    def committed_offset_sum_samples() -> Iterator[Sample]:
         for labels, _, found in group_topic_positions():
             yield f"{{{labels}}}", sum(offset for _, offset in found)
 
-    def lag_sums() -> Iterator[Sample]:
+    def lag_sum_samples() -> Iterator[Sample]:
         for labels, topic_id, found in group_topic_positions():
             if all((topic_id, partition) in logs for partition, _ in found):
                 total = sum(logs[topic_id, partition].bounds.lag(offset) for partition, offset in found)
@@ -80,10 +80,10 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     return [
         make_labelled_metric(f"{topic}_current_offset", ends),
         make_labelled_metric(f"{topic}_oldest_offset", starts),
-        make_labelled_metric(f"{group}_current_offset", position_samples()),
-        make_labelled_metric(f"{group}_current_offset_sum", position_sums()),
+        make_labelled_metric(f"{group}_current_offset", committed_offset_samples()),
+        make_labelled_metric(f"{group}_current_offset_sum", committed_offset_sum_samples()),
         make_labelled_metric(f"{group}_lag", lag_samples()),
-        make_labelled_metric(f"{group}_lag_sum", lag_sums()),
+        make_labelled_metric(f"{group}_lag_sum", lag_sum_samples()),
         make_labelled_metric(f"{group}_members", member_count_samples()),
     ]
 
@@ -91,24 +91,28 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
 def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric]:
     """The metrics of these groups' verdicts. A figure that is unknown, or that names no problem, is left out."""
 
-    def label_rows() -> Iterator[tuple[str, Verdict]]:
+    def iter_labelled_progress_rows() -> Iterator[tuple[str, Verdict]]:
         for group, verdicts in groups:
             name = quote_label_value(group)
             for row in verdicts:
                 yield f'consumergroup={name},topic="{row.topic}",partition="{row.partition}"', row
 
     def make_metric(name: str, read: Callable[[Verdict], float | None]) -> Metric:
-        samples = ((f"{{{labels}}}", value) for labels, row in label_rows() if (value := read(row)) is not None)
+        samples = (
+            (f"{{{labels}}}", value)
+            for labels, row in iter_labelled_progress_rows()
+            if (value := read(row)) is not None
+        )
         return make_labelled_metric(f"logeion_consumergroup_{name}", samples)
 
     def stalled_seconds(row: Verdict, *, blocked: bool) -> float | None:
         counts = row.lag and row.history.at_transaction == blocked and not (blocked and row.progress == "no_consumer")
         return row.history.assigned_ms / 1000 or None if counts else None
 
-    def read_attempts(row: Verdict) -> int | None:
+    def repeated_attempt_count(row: Verdict) -> int | None:
         return row.history.attempts if row.lag and row.history.attempts > 1 and not row.history.at_transaction else None
 
-    states = ((f'{{{labels},state="{row.progress}"}}', 1) for labels, row in label_rows())
+    states = ((f'{{{labels},state="{row.progress}"}}', 1) for labels, row in iter_labelled_progress_rows())
     assigned: Iterator[Sample] = (
         ({"consumergroup": group, "topic": topic}, 1)
         for group, verdicts in groups
@@ -120,7 +124,7 @@ def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric
         make_metric("lag_records", lambda row: row.lag),
         make_metric("lag_seconds", lambda row: None if row.lag_ms is None else row.lag_ms / 1000),
         make_metric("standstill_seconds", lambda row: stalled_seconds(row, blocked=False)),
-        make_metric("standstill_attempts", read_attempts),
+        make_metric("standstill_attempts", repeated_attempt_count),
         make_metric("blocked_seconds", lambda row: stalled_seconds(row, blocked=True)),
         make_metric("deleted_unread_offsets", lambda row: row.deleted_unread or None),
         make_metric("missed_offsets", lambda row: row.history.missed or None),

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from logeion.console.producers import merge_producers
+from logeion.console.producers import merge_producer_lists
 from logeion.console.shapes import ProducerList
 from logeion.console.time_slices import Recent
 
@@ -21,8 +21,8 @@ from ... import messages as m
 from ...component import Component, handles
 from ...lanes.lane import Lane, LaneError
 from ...metadata.image import Key, PartitionChanged
-from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket
-from ...rules.queues_topic import QUEUES_TOPIC, store_socket
+from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name
+from ...rules.queues_topic import QUEUES_TOPIC, queue_store_socket_name
 from .lag_details import LagDetails
 from .offset_samples import Backlogs
 from .peers import Peers
@@ -45,38 +45,38 @@ class OffsetsGathering(Component):
         self._lanes = lanes
         self._gathering: asyncio.Future[tuple[Offsets]] | None = None
         self._unable: set[Key] = set()
-        self.stalled: Recent[list[Key]] = Recent(self._find_stalled)
+        self.stalled: Recent[list[Key]] = Recent(self._find_stalled_partitions)
         self._disk_full = False
         self.details: LagDetails = LagDetails(peers, self._query_node)
 
-    async def gather(self) -> Offsets:
+    async def gather_cluster_offsets(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
         if self._gathering is None:
             # Not spawned: an error fails the callers' requests, and must not end Node.
-            self._gathering = asyncio.gather(self._gather())
+            self._gathering = asyncio.gather(self._fetch_group_and_log_offsets())
             self._gathering.add_done_callback(self._on_gather_done)
         return (await asyncio.shield(self._gathering))[0]
 
     def _on_gather_done(self, gathering: asyncio.Future[tuple[Offsets]]) -> None:
         self._gathering = None
 
-    async def _gather(self) -> Offsets:
+    async def _fetch_group_and_log_offsets(self) -> Offsets:
         # Positions first: a log never ends before a position that was committed earlier.
-        offsets = await self._list_groups(m.ListPositions())
-        return await self._add_logs(offsets, None)
+        offsets = await self._fetch_group_offsets(m.ListPositions())
+        return await self._add_log_offsets_and_details(offsets, None)
 
-    async def gather_watched(self) -> Offsets:
+    async def gather_watched_group_offsets(self) -> Offsets:
         """Only the groups that may need attention, and their logs."""
-        offsets, image = await self._list_groups(m.ListPositions(watched=True)), self._peers.image()
+        offsets, image = await self._fetch_group_offsets(m.ListPositions(watched=True)), self._peers.image()
         topics = {entry[0] for group in offsets.groups for entry in group.histories}
-        return await self._add_logs(offsets, list(topics.intersection(image.topics)))
+        return await self._add_log_offsets_and_details(offsets, list(topics.intersection(image.topics)))
 
-    async def _add_logs(self, offsets: Offsets, topics: list[str] | None) -> Offsets:
+    async def _add_log_offsets_and_details(self, offsets: Offsets, topics: list[str] | None) -> Offsets:
         offsets.groups = [group for group in offsets.groups if not group.share]
         offsets.logs = await self.gather_log_ends(topics)
-        return await self.details.add_details(offsets)
+        return await self.details.add_timestamps_and_transactions(offsets)
 
-    async def _list_groups(self, request: m.ListPositions) -> Offsets:
+    async def _fetch_group_offsets(self, request: m.ListPositions) -> Offsets:
         """The groups that arrive in time."""
         topic, found = self._peers.image().topic(OFFSETS_TOPIC), Offsets(at_ms=self._peers.system.now_ms())
         partitions = topic.partitions.values() if topic else ()
@@ -85,20 +85,21 @@ class OffsetsGathering(Component):
         )
         return found
 
-    async def gather_backlogs(self) -> Backlogs:
+    async def gather_share_group_backlogs(self) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
         topic = self._peers.image().topic(QUEUES_TOPIC)
         if topic is None:
             return Backlogs()
 
-        async def query_store(state: PartitionChanged) -> m.QueuesDescribed | None:
-            store = store_socket(state.topic_id, state.partition)
+        async def query_queue_store(state: PartitionChanged) -> m.QueuesDescribed | None:
+            store = queue_store_socket_name(state.topic_id, state.partition)
             return await self._peers.try_request(
                 state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S
             )
 
         listed, stores = await asyncio.gather(
-            self._list_groups(m.ListPositions()), asyncio.gather(*map(query_store, topic.partitions.values()))
+            self._fetch_group_offsets(m.ListPositions()),
+            asyncio.gather(*map(query_queue_store, topic.partitions.values())),
         )
         return Backlogs(
             entries=[entry for store in stores if store for entry in store.entries],
@@ -108,7 +109,7 @@ class OffsetsGathering(Component):
 
     async def _add_committed_offsets(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""
-        name, after, complete = index_socket(state.topic_id, state.partition), None, True
+        name, after, complete = group_index_socket_name(state.topic_id, state.partition), None, True
         with suppress(LaneError, TimeoutError):
             async with asyncio.timeout(POSITIONS_S):
                 while True:
@@ -131,9 +132,11 @@ class OffsetsGathering(Component):
         )
         return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
 
-    async def gather_gaps(self, topics: list[str]) -> m.LogsDescribed:
+    async def gather_out_of_range_fetches(self, topics: list[str]) -> m.LogsDescribed:
         """The recent fetches of deleted offsets in the topics with these ids, from all nodes that answer."""
-        return _merge_gaps((await self.query_nodes(m.DescribeLogs(topics=topics, gaps=True), LOGS_S)).values())
+        return _merge_out_of_range_fetches(
+            (await self.query_nodes(m.DescribeLogs(topics=topics, gaps=True), LOGS_S)).values()
+        )
 
     async def query_nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
         """The answers of this node and of all nodes that are not fenced; None for a silent node."""
@@ -170,7 +173,7 @@ class OffsetsGathering(Component):
 
     async def _describe_local_logs(self, question: m.DescribeLogs) -> m.LogsDescribed:
         if question.gaps:
-            return _merge_gaps((await self.query_processes("gateway", question)).values())
+            return _merge_out_of_range_fetches((await self.query_processes("gateway", question)).values())
         if question.producers_of:
             return m.LogsDescribed(logs=[], producers=await self._gather_producers(question))
         if question.clients:
@@ -196,11 +199,13 @@ class OffsetsGathering(Component):
         silent = ProducerList(problems=[f"a gateway of node {self._peers.node} does not answer"])
         replies = (await self._query_actors("gateway", question)).values()
         lists = [reply.producers if isinstance(reply, m.LogsDescribed) else None for reply in replies]
-        return merge_producers([listed or silent for listed in lists] or [silent])
+        return merge_producer_lists([listed or silent for listed in lists] or [silent])
 
     async def _gather_client_stats(self, question: m.DescribeLogs) -> m.LogsDescribed:
         total, connections = m.Traffic(), Counter[str]()
-        answers, stalled = await asyncio.gather(self.query_processes("gateway", question), self.stalled.get())
+        answers, stalled = await asyncio.gather(
+            self.query_processes("gateway", question), self.stalled.get_or_refresh()
+        )
         for answer in answers.values():
             connections.update(answer.connections)
             for traffic in answer.traffic.values():
@@ -215,12 +220,12 @@ class OffsetsGathering(Component):
             disk_full=self._disk_full,
         )
 
-    async def _find_stalled(self) -> list[Key]:
+    async def _find_stalled_partitions(self) -> list[Key]:
         """The partitions led here that could take no records, at the last look too: a quick start is no stall."""
         workers, node = await self.query_processes("worker", m.DescribeLogs(clients=True)), self._peers.node
         led = {
             (partition.topic_id, partition.partition)
-            for partition in self._peers.image().partitions_of(node)
+            for partition in self._peers.image().partitions_on_node(node)
             if partition.leader == node
         }
         self._disk_full = any(answer.disk_full for answer in workers.values())
@@ -233,5 +238,5 @@ class OffsetsGathering(Component):
         return await self._describe_local_logs(question)
 
 
-def _merge_gaps(answers: Iterable[m.LogsDescribed | None]) -> m.LogsDescribed:
+def _merge_out_of_range_fetches(answers: Iterable[m.LogsDescribed | None]) -> m.LogsDescribed:
     return m.LogsDescribed(logs=[], gaps=[gap for answer in answers if answer for gap in answer.gaps][:GAPS_MAX])

@@ -14,7 +14,7 @@ from ...lanes.lane import Lane, LaneError, socket_path
 from ...lanes.lookups import verify_peer_node
 from ...lanes.pool import LanePool
 from ...messages import Message
-from ...metadata.features import SETTINGS, supports
+from ...metadata.features import SETTINGS, supports_feature_level
 from ...metadata.image import MetadataImage
 from ...runtime.system import System
 
@@ -74,7 +74,7 @@ class Peers:
             broker = self.image().brokers.get(node)
             if broker is None:
                 raise LaneError("the partition has no leader")
-            if self._alone or not supports(broker.features, SETTINGS, 1):
+            if self._alone or not supports_feature_level(broker.features, SETTINGS, 1):
                 raise LaneError(f"node {node} is of a release that does not tell offsets")
             return verify_peer_node(node, await self.system.dial_host(broker.cluster_host, broker.cluster_port, target))
         except (OSError, ConfigError) as error:

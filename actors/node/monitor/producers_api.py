@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logeion.console.access import Need
-from logeion.console.producers import merge_producers
+from logeion.console.producers import merge_producer_lists
 from logeion.console.routes import Call, Route
 from logeion.console.shapes import ProducerList
 
@@ -36,7 +36,7 @@ class ProducersApi:
         # An older node closes its lane at an unknown message. With ``clients`` it answers this one, and opens no logs.
         question = m.DescribeLogs(clients=True, producers_of=topic.topic_id)
         answers = await self._monitor.offsets.query_nodes(question, LOGS_S)
-        return merge_producers([_producers_from_response(node, answer) for node, answer in answers.items()])
+        return merge_producer_lists([_producers_from_response(node, answer) for node, answer in answers.items()])
 
 
 def _producers_from_response(node: int, answer: m.LogsDescribed | None) -> ProducerList:

@@ -31,7 +31,7 @@ class Listing(Query, frozen=True):
     skip: Number = 0
     limit: Limit = 100
 
-    def page(self, rows: Sequence[object]) -> dict[str, object]:
+    def paginate(self, rows: Sequence[object]) -> dict[str, object]:
         """The asked part of these rows, and the number of all."""
         return {"total": len(rows), "rows": rows[self.skip : self.skip + self.limit]}
 
@@ -43,7 +43,7 @@ class Named(Listing, frozen=True, kw_only=True):
 
 
 class Filter(Query, frozen=True, kw_only=True):
-    """The records of a topic that contain a text, and whose values have a field (see ``has_field``)."""
+    """The records of a topic that contain a text, and whose values have a field (see ``json_field_matches``)."""
 
     topic: str
     partition: Number | None = None

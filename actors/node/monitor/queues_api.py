@@ -52,7 +52,7 @@ class QueuesApi:
 
     async def _fetch_queues(self) -> tuple[Backlogs, dict[str, QueueRow], int]:
         at_ms = self._monitor.peers.system.now_ms()
-        backlogs = await self._monitor.offsets.gather_backlogs()
+        backlogs = await self._monitor.offsets.gather_share_group_backlogs()
         return backlogs, await self._build_queue_rows(backlogs, EVERYTHING), at_ms
 
     async def _build_queue_rows(self, backlogs: Backlogs, rights: Permissions) -> dict[str, QueueRow]:
@@ -67,14 +67,14 @@ class QueuesApi:
         return {row.name: row for row in rows}
 
     async def _visible_queues(self, rights: Permissions) -> tuple[Backlogs, dict[str, QueueRow], int]:
-        backlogs, rows, at_ms = await self._known.get()
+        backlogs, rows, at_ms = await self._known.get_or_refresh()
         return backlogs, rows if rights.access is None else await self._build_queue_rows(backlogs, rights), at_ms
 
     async def _list_queues(self, call: Call) -> object:
         query = call.parse_query(Listing)
         backlogs, rows, at_ms = await self._visible_queues(self._users.permissions_for(call))
         await wait_for_time_slice()
-        page = query.page([row for name, row in rows.items() if query.match.lower() in name.lower()])
+        page = query.paginate([row for name, row in rows.items() if query.match.lower() in name.lower()])
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
 
     async def _get_queue(self, call: Call) -> object:
@@ -97,7 +97,7 @@ class QueuesApi:
             }
             for entry in entries[query.skip : query.skip + query.limit]
         ]
-        letters = QueueSettings.from_configs(image.configs_of("group", query.name)).dead_letter_topic
+        letters = QueueSettings.from_configs(image.config_overrides("group", query.name)).dead_letter_topic
         sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
         may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
         queue = {**msgspec.structs.asdict(rows[query.name]), "may": may}

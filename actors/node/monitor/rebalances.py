@@ -57,7 +57,7 @@ def rebalance_fields(caused: m.RebalanceCaused) -> dict[str, int | str | list[in
     }
 
 
-def remove_reason(event: Event) -> Event:
+def without_client_reason(event: Event) -> Event:
     """The event without the client's own words."""
     text = event.text.removesuffix(_format_reason(str(event.fields["reason"])))
     return replace(event, text=text, fields={**event.fields, "reason": ""})
@@ -71,7 +71,7 @@ class LineLimit:
         self._lines: Counter[int] = Counter()
         self._skipped: Counter[int] = Counter()
 
-    def filter_event(self, event: Event) -> Event | None:
+    def rate_limit_event(self, event: Event) -> Event | None:
         """The event as it is logged, or None if it gets no line."""
         if (period := event.at_ms // PERIOD_MS) != self._period or len(self._lines) >= COUNTED_MAX:
             self._period = period

@@ -77,13 +77,13 @@ class RecordsApi:
         topic = require_topic(self._monitor.node_state.image, query.topic, query.partition)
         numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
         searches = _build_searches(query, numbers[:PARTITIONS_MAX], self._whole_bytes)
-        results = await self._search_all(topic, searches, query.time_ms)
+        results = await self._search_partitions(topic, searches, query.time_ms)
         problems = [f"partition {number}: {result}" for number, result in results.items() if isinstance(result, str)]
         if len(numbers) > PARTITIONS_MAX:
             problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
         answers = {number: result for number, result in results.items() if not isinstance(result, str)}
         if query.contains:
-            problems += await self._search_text(call, topic, query, searches, answers)
+            problems += await self._filter_and_continue_search(call, topic, query, searches, answers)
         if query.field:
             await self._filter_by_field(call, query, [answer.found for answer in answers.values()])
         page = merge_results(query, answers)
@@ -91,7 +91,7 @@ class RecordsApi:
         may = self._users.allowed_topic_actions(call, topic.name)
         return {**page, "partitions": len(topic.partitions), "problems": problems, "may": may}
 
-    async def _search_text(
+    async def _filter_and_continue_search(
         self, call: Call, topic: Topic, query: RecordsQuery, searches: list[Search], answers: dict[int, m.LogSearched]
     ) -> list[str]:
         """Filter the answers by the text, and search on where undecided records have filled them. Returns problems."""
@@ -109,7 +109,7 @@ class RecordsApi:
             if not rests or loop.time() >= deadline:
                 break
             # The cursor of a partition that fails stays, so the next request names the error.
-            results = await self._search_all(topic, rests, query.time_ms)
+            results = await self._search_partitions(topic, rests, query.time_ms)
             latest = {number: result for number, result in results.items() if not isinstance(result, str)}
             problems += await self._filter_by_text(call, query.contains, latest)
             for number, further in latest.items():
@@ -134,7 +134,9 @@ class RecordsApi:
             if found.searched and not found.by_text:
                 problems.append(f"partition {number}: its leader runs an older release, which searches only raw bytes")
         try:
-            having = await self._schemas.find_text(call, list(chain.from_iterable(undecided.values())), text)
+            having = await self._schemas.parts_containing_text(
+                call, list(chain.from_iterable(undecided.values())), text
+            )
         except HttpError as error:
             having = set()
             problems.append(f"{error}, so some records were searched only as raw bytes")
@@ -166,14 +168,14 @@ class RecordsApi:
             cut=WHOLE_BYTES,
             whole_bytes=self._whole_bytes,
         )
-        (result,) = (await self._search_all(topic, [wanted], None)).values()
+        (result,) = (await self._search_partitions(topic, [wanted], None)).values()
         if isinstance(result, str):
             raise HttpError(503, result, "try again")
         if not result.found.records:
             raise HttpError(404, f"{topic.name}-{query.partition} has no record at offset {query.offset}")
         return (await self._schemas.decode_records(call, topic.name, result.found.records, WHOLE_BYTES))[0]
 
-    async def _search_all(
+    async def _search_partitions(
         self, topic: Topic, searches: list[Search], time_ms: int | None
     ) -> dict[int, m.LogSearched | str]:
         """The result of each partition, or why there is none."""

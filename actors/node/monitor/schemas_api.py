@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from logeion.console.access import Need
-from logeion.console.contains import has_hex
-from logeion.console.fields import has_field
+from logeion.console.contains import matches_hex_search
+from logeion.console.fields import json_field_matches
 from logeion.console.routes import Call, HttpError, Reply, Route
 from logeion.console.search import Whole
 from logeion.console.shapes import Shown, ShownRecord
@@ -37,7 +37,7 @@ class SchemasApi:
 
     def __init__(self, peers: Peers, config: Config) -> None:
         self._peers = peers
-        self.on: bool = config.registry.on
+        self.on: bool = config.registry.is_enabled
         # Bounds the work that the console gives to the registry's checkers.
         self._turn = asyncio.Lock()
         # With ACLs, a schema is not for everybody who may see the names of topics.
@@ -74,7 +74,7 @@ class SchemasApi:
             raise HttpError(answer.status, answer.body.decode())
         return Reply(answer.body)
 
-    async def _decode(self, call: Call, question: m.DecodeParts) -> dict[int, m.DecodedPart]:
+    async def _decode_via_registry(self, call: Call, question: m.DecodeParts) -> dict[int, m.DecodedPart]:
         peers = self._peers
         try:
             async with asyncio.timeout(DECODE_S), self._turn:
@@ -107,18 +107,25 @@ class SchemasApi:
         question = m.DecodeParts(parts=values, subjects=[], cut=0, field=field, equals=equals)
         if not values:
             return set()
-        found = await self._decode(call, question)
-        has = (found[at].text if at in found else has_field(data, field, equals) for at, (data, _) in enumerate(values))
+        found = await self._decode_via_registry(call, question)
+        has = (
+            found[at].text if at in found else json_field_matches(data, field, equals)
+            for at, (data, _) in enumerate(values)
+        )
         return await asyncio.to_thread(lambda: {value for value, kept in zip(values, has, strict=True) if not kept})
 
-    async def find_text(self, call: Call, parts: list[Whole], text: str) -> set[Whole]:
+    async def parts_containing_text(self, call: Call, parts: list[Whole], text: str) -> set[Whole]:
         """Those of the keys and values that show the text, as JSON or else as hex. Raises ``HttpError``."""
         if not parts:
             return set()
-        found = await self._decode(call, m.DecodeParts(parts=parts, subjects=[], cut=0, contains=text))
+        found = await self._decode_via_registry(call, m.DecodeParts(parts=parts, subjects=[], cut=0, contains=text))
 
         def contains_text(data: bytes, decoded: m.DecodedPart | None) -> bool:
-            return bool(decoded.text) if decoded and (decoded.text or not decoded.problem) else has_hex(data, text)
+            return (
+                bool(decoded.text)
+                if decoded and (decoded.text or not decoded.problem)
+                else matches_hex_search(data, text)
+            )
 
         return await asyncio.to_thread(
             lambda: {part for place, part in enumerate(parts) if contains_text(part[0], found.get(place))}
@@ -136,7 +143,7 @@ class SchemasApi:
         )
         problem, found = "", {}
         try:
-            found = await self._decode(call, question)
+            found = await self._decode_via_registry(call, question)
         except HttpError as error:
             problem = str(error)
         shown = iter([_with_decoded_text(part, found.get(place), cut, problem) for place, part in enumerate(parts)])

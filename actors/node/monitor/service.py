@@ -73,19 +73,19 @@ class Monitor(Component):
             raise LaneError(f"node {self.peers.node} is busy with other searches")
         self._searches += 1
         try:
-            return await self._search(message)
+            return await self._search_partition_log(message)
         except (LogeionError, OSError) as error:
             raise LaneError(str(error)) from error
         finally:
             self._searches -= 1
 
-    async def _search(self, message: m.SearchLog) -> m.LogSearched:
+    async def _search_partition_log(self, message: m.SearchLog) -> m.LogSearched:
         wanted, image, node = message.search, self.node_state.image, self.peers.node
         partition = image.partition(message.topic_id, wanted.partition)
         if partition is None or partition.leader != node:
             raise LaneError(f"node {node} does not lead the partition any more")
         directory = self.data_dir / f"{image.topics[message.topic_id].name}-{wanted.partition}"
-        leader, epoch = m.leader_socket(message.topic_id, wanted.partition), partition.leader_epoch
+        leader, epoch = m.leader_socket_name(message.topic_id, wanted.partition), partition.leader_epoch
         state = await self.peers.request(node, leader, m.Watch(epoch=epoch, offset=-1), m.Advanced, LEADER_S)
         low, high = max(wanted.low, state.log_start), min(wanted.high, state.high_watermark)
         if message.time_ms is not None:

@@ -16,7 +16,7 @@ from .peers import Peers
 Reports = dict[int, DescribeTiersResponse]
 
 
-async def gather_tiers(peers: Peers, timeout_s: float = TIERING_S) -> Reports:
+async def gather_tiering_reports(peers: Peers, timeout_s: float = TIERING_S) -> Reports:
     """The reports by node. A cluster that does not use its store is asked nothing."""
 
     async def query_node(node: int) -> tuple[int, DescribeTiersResponse]:
@@ -25,7 +25,7 @@ async def gather_tiers(peers: Peers, timeout_s: float = TIERING_S) -> Reports:
 
     return (
         dict(await asyncio.gather(*map(query_node, [peers.node, *peers.other_unfenced_nodes()])))
-        if peers.image().uses_store
+        if peers.image().uses_remote_storage
         else {}
     )
 

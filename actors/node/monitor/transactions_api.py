@@ -39,7 +39,9 @@ class TransactionsApi:
 
     async def _list_transactions(self, call: Call) -> object:
         query = call.parse_query(Listing)
-        (entries, complete), (logs, at_ms) = await asyncio.gather(self._entries.get(), self._logs.get())
+        (entries, complete), (logs, at_ms) = await asyncio.gather(
+            self._entries.get_or_refresh(), self._logs.get_or_refresh()
+        )
         rights = self._users.permissions_for(call)
         if rights.access is not None:
             seen = await map_in_time_slices(
@@ -62,5 +64,5 @@ class TransactionsApi:
             }
             for log in sorted(held, key=lambda log: -log.transaction_idle_ms)[: query.limit]
         ]
-        page = query.page([entry for entry in entries if match in entry.transactional_id.lower()])
+        page = query.paginate([entry for entry in entries if match in entry.transactional_id.lower()])
         return {**page, "complete": complete, "partitions": partitions, "at_ms": at_ms}

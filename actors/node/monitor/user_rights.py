@@ -30,7 +30,7 @@ from ...settings import resources
 from ...settings.config import Config
 from ..machine.state import NodeState
 from .chronicle import ACTS
-from .rebalances import ANY_TOPIC, REBALANCE, remove_reason
+from .rebalances import ANY_TOPIC, REBALANCE, without_client_reason
 
 # The words by which a page learns what to offer: what a token needs for each, and what a user needs.
 _ON_CLUSTER = {
@@ -122,7 +122,7 @@ class UserRights:
         return [word for word, (need, right) in table.items() if need in caller.needs and allows(right, kind, name)]
 
 
-def restrict_event(rights: Permissions, event: Event) -> Event | None:
+def redact_event_for_user(rights: Permissions, event: Event) -> Event | None:
     """The part of the event that a user may see."""
     if not may_see_event(rights, event):
         return None
@@ -134,7 +134,7 @@ def restrict_event(rights: Permissions, event: Event) -> Event | None:
     if not all(rights.allows(DESCRIBE, TOPIC, name) for name in topics.split(",") if name):
         return None
     # The reasons of Java's client name topics, also those of other members.
-    return event if is_admin else remove_reason(event)
+    return event if is_admin else without_client_reason(event)
 
 
 def may_see_event(rights: Permissions, event: Event) -> bool:

@@ -11,7 +11,7 @@ from logeion.console.progress import NO_HISTORY, Verdict, assess_progress
 
 from ...messages import GroupPositions, LogEnds
 from ...metadata.image import Key, MetadataImage
-from ...runtime.cluster.group_positions import find_offsets, find_owners
+from ...runtime.cluster.group_positions import committed_offsets_by_partition, members_by_partition
 from ...runtime.cluster.permissions import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID, Permissions
 
 # The most unwatched groups for which the age of the lag is looked up.
@@ -40,7 +40,7 @@ class Offsets(msgspec.Struct, kw_only=True):
 
 def assess_group_progress(image: MetadataImage, offsets: Offsets, group: GroupPositions) -> list[Verdict]:
     """A verdict for each partition in which the group has an offset or a member, or in which its members failed."""
-    committed, owners = find_offsets(group, image), find_owners(group.assignees, image)
+    committed, owners = committed_offsets_by_partition(group, image), members_by_partition(group.assignees, image)
     histories = {(topic_id, partition): history for topic_id, partition, history in group.histories}
     failed = (key for key, history in histories.items() if history.members_left_stuck and key[0] in image.topics)
     unassigned = group.members > 0 and not group.assignees
@@ -67,7 +67,7 @@ class Visible(NamedTuple):
     members_hidden: bool = False
 
 
-def restrict_verdicts(verdicts: list[Verdict], rights: Permissions) -> Visible:
+def redact_verdicts_for_user(verdicts: list[Verdict], rights: Permissions) -> Visible:
     """Remove what the user could not learn at the Kafka port."""
     if rights.access is None:
         return Visible(verdicts)

@@ -46,7 +46,7 @@ class Copies:
         if local is None or state is None or local.role is None:
             return None
         store = Store(self.system.files, f"{self._data_dir}/{local.directory}")
-        config = LogConfig.from_topic(node_state.image.topic_configs(local.topic))
+        config = LogConfig.from_topic(node_state.image.effective_topic_configs(local.topic))
         peers = sorted(set(state.replicas) - {node_state.node}, key=lambda node: (node not in state.isr, node))
         return Copy(key, local.directory, store, config, peers)
 
@@ -59,7 +59,7 @@ class Copies:
         """Raises ``StorageError``."""
         return await self.run_in_thread(Survey, copy.store, copy.config)
 
-    async def scrub(self, copy: Copy, survey: Survey, rate: int = 0, offset: int | None = None) -> Scrub:
+    async def scan_log_for_damage(self, copy: Copy, survey: Survey, rate: int = 0, offset: int | None = None) -> Scrub:
         """Read the log at ``rate`` bytes a second, or at full speed. Raises ``StorageError``."""
         scrub = Scrub(survey, replicated=bool(copy.peers))
         steps = scrub.scan_in_steps(offset)

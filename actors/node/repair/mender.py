@@ -15,12 +15,12 @@ from logeion.wire.errors import StorageError
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ...metadata.features import SETTINGS, supports
+from ...metadata.features import SETTINGS, supports_feature_level
 from ...runtime.shell import TRANSIENT
 from ..machine.events import Mend, Mended
 from ..monitor.peers import Peers
 from .copies import Copies, Copy
-from .scrubber import has_topic_id
+from .scrubber import directory_matches_topic_id
 
 ASK_S = 10.0
 # The maximum number of rounds of patches. A log that still has holes is on a disk that goes on damaging it.
@@ -74,9 +74,9 @@ class Mender:
                     f"{store.directory}: {held.GONE}: start the other replicas, stop this node and copy the directory "
                     f"from another replica, or give all records up: logeion log accept-loss {store.directory}"
                 )
-            if not await run(has_topic_id, copy):
+            if not await run(directory_matches_topic_id, copy):
                 await run(
-                    partial(store.replace, durable=True), names.METADATA, checkpoints.encode_topic_id(copy.key[0])
+                    partial(store.replace_file, durable=True), names.METADATA, checkpoints.encode_topic_id(copy.key[0])
                 )
             return await self._repair_log()
         finally:
@@ -87,12 +87,12 @@ class Mender:
         copies, copy, clock = self._copies, self._copy, self._copies.system.loop.time
         for _ in range(ROUNDS):
             began = clock()
-            scrub = await copies.scrub(copy, await copies.survey_log(copy))
+            scrub = await copies.scan_log_for_damage(copy, await copies.survey_log(copy))
             self._scrub_s = clock() - began
             if not scrub.holes:
                 await copies.run_in_thread(mending.finish_repair, scrub)
                 return ""
-            if left := await self._fill_holes(scrub):
+            if left := await self._refetch_damaged_ranges(scrub):
                 directory = copy.store.directory
                 places = "; ".join(f"{directory}/{damage}" for damage in left[:NAMED])
                 return (
@@ -101,10 +101,10 @@ class Mender:
                 )
         return f"{copy.store.directory} is damaged again after each repair: replace the disk"
 
-    async def _fill_holes(self, scrub: Scrub) -> list[Hole]:
+    async def _refetch_damaged_ranges(self, scrub: Scrub) -> list[Hole]:
         """Returns the holes that stay. The last hole is filled first, so the others keep their positions."""
         survey, run = scrub.survey, self._copies.run_in_thread
-        left = [hole for hole in reversed(scrub.holes) if not await self._fill_hole(survey, hole)]
+        left = [hole for hole in reversed(scrub.holes) if not await self._refetch_damaged_range(survey, hole)]
         if left:
             hole = left[-1]
             # Records that no other replica has were never acknowledged with acks=all. The only copy is never cut.
@@ -117,22 +117,22 @@ class Mender:
         await run(mending.rebuild_segment_indexes, survey.store, survey.config, [hole.segment for hole in scrub.holes])
         return []
 
-    async def _fill_hole(self, survey: Survey, hole: Hole) -> bool:
+    async def _refetch_damaged_range(self, survey: Survey, hole: Hole) -> bool:
         patch, run = mending.Patch(survey, hole), self._copies.run_in_thread
         try:
             while patch.offset < hole.end and await self._extend_patch_from_peer(survey, patch, hole):
-                if hole.end == LONG_MAX and patch.offset >= survey.certain and self._is_spare():
+                if hole.end == LONG_MAX and patch.offset >= survey.certain and self._is_replica_dispensable():
                     break  # a follower fetches the rest
             whole = patch.offset >= (hole.end if hole.end < LONG_MAX else max(survey.certain, hole.start + 1))
-            if hole.end == LONG_MAX and not self._is_spare():
+            if hole.end == LONG_MAX and not self._is_replica_dispensable():
                 # This replica will lead, and only its peers know how far the log went.
                 whole = whole and not self._silent and patch.offset >= self._committed
             if whole:
-                await run(patch.commit)
+                await run(patch.install_draft_segments)
         except StorageError:
-            await run(patch.discard)
+            await run(patch.discard_draft_segments)
             raise
-        await run(patch.discard)
+        await run(patch.discard_draft_segments)
         return whole
 
     async def _extend_patch_from_peer(self, survey: Survey, patch: mending.Patch, hole: Hole) -> bool:
@@ -148,7 +148,7 @@ class Mender:
                 continue
             self._committed = max(self._committed, answer.committed)
             # Replicas compact at different times. A mix of two may have a value whose tombstone is gone.
-            if (answer.compacted or survey.is_compacted(patch.offset)) and self._is_spare():
+            if (answer.compacted or survey.is_compacted(patch.offset)) and self._is_replica_dispensable():
                 continue
             sparse = answer.compacted or survey.config.compact
             if await self._copies.run_in_thread(
@@ -158,15 +158,18 @@ class Mender:
                 return True
         return False
 
-    def _is_spare(self) -> bool:
-        return self._node_state.is_spare(self._node_state.locals[self._copy.key])
+    def _is_replica_dispensable(self) -> bool:
+        return self._node_state.is_replica_dispensable(self._node_state.locals[self._copy.key])
 
     async def _is_leader_log_intact(self) -> bool:
         """Whether another replica leads, and has just read its whole log. An older release cannot, and is believed."""
         topic_id, partition = self._copy.key
         asked = m.CheckCopy(topic_id=topic_id, partition=partition)
-        while self._is_spare() and (state := self._node_state.image.partition(topic_id, partition)) is not None:
-            if not supports(self._node_state.image.brokers[state.leader].features, SETTINGS, 1):
+        while (
+            self._is_replica_dispensable()
+            and (state := self._node_state.image.partition(topic_id, partition)) is not None
+        ):
+            if not supports_feature_level(self._node_state.image.brokers[state.leader].features, SETTINGS, 1):
                 return True
             try:
                 answer = await self._peers.request(state.leader, m.REPAIR, asked, m.CopyChecked, ASK_S)

@@ -40,12 +40,12 @@ class Scrubber:
             keys = list(self._copies.node_state.locals)
             self._copies.system.chance.shuffle(keys)
             for key in keys:
-                await self.check_log(key, rate)
+                await self.scrub_log_and_report_damage(key, rate)
                 await asyncio.sleep(LOG_BYTES / rate)
             self.rounds += 1
             await asyncio.sleep(pause_s)
 
-    async def check_log(self, key: Key, rate: int = 0, offset: int | None = None) -> bool:
+    async def scrub_log_and_report_damage(self, key: Key, rate: int = 0, offset: int | None = None) -> bool:
         """Whether the log, or its segment with this offset, was read and is sound."""
         first, where = await self._find_first_damage(key, rate, offset)
         if not first:
@@ -70,9 +70,9 @@ class Scrubber:
             # The only replica of a partition serves before its log is recovered.
             if survey.swaps or (survey.crashed and not copy.peers):
                 return None, None
-            if copy.peers and not await copies.run_in_thread(has_topic_id, copy):
+            if copy.peers and not await copies.run_in_thread(directory_matches_topic_id, copy):
                 return f"{names.METADATA} does not name the topic", offset
-            scrub = await copies.scrub(copy, survey, rate, offset)
+            scrub = await copies.scan_log_for_damage(copy, survey, rate, offset)
         except StorageError as error:
             log.debug("%s is not scrubbed: %s", copy.name, error)
             gone = isinstance(error.__cause__, OSError) and error.__cause__.errno in (errno.ENOENT, errno.EIO)
@@ -82,6 +82,6 @@ class Scrubber:
         ].segment if scrub.confirmed_holes else offset
 
 
-def has_topic_id(copy: Copy) -> bool:
+def directory_matches_topic_id(copy: Copy) -> bool:
     """Whether the directory is this topic's, and not that of an earlier topic of its name. Blocks."""
     return copy.store.read_decoded(names.METADATA, checkpoints.decode_topic_id) == copy.key[0]

@@ -23,7 +23,7 @@ from ..machine.events import AnyEvent, Mend, Mended
 from ..monitor.service import Monitor
 from .copies import Copies, Copy
 from .mender import ASK_S, Mender
-from .scrubber import Scrubber, has_topic_id
+from .scrubber import Scrubber, directory_matches_topic_id
 
 REPAIRS_MAX = 2
 # The maximum number of logs checked at a time after failed reads, and the minimum interval for each log.
@@ -66,7 +66,7 @@ class Repairs(Component):
         """Scrub the segment of this offset, or the whole log, now."""
 
         async def scrub_suspect() -> None:
-            if await self.scrubber.check_log(key, offset=offset):
+            if await self.scrubber.scrub_log_and_report_damage(key, offset=offset):
                 await asyncio.sleep(SUSPECT_AGAIN_S)
             self._suspects.discard(key)
 
@@ -113,18 +113,18 @@ class Repairs(Component):
     async def _poll_scrub_result(self, key: Key) -> bool | None:
         task = self._checks.get(key)
         if task is None:
-            task = self._checks[key] = self.spawn(self.scrubber.check_log(key))
+            task = self._checks[key] = self.spawn(self.scrubber.scrub_log_and_report_damage(key))
             task.add_done_callback(lambda _: self._checks.pop(key))
         await asyncio.wait([task], timeout=ASK_S / 2)
         return task.result() if task.done() else None
 
 
 def _read_batches_for_peer(copy: Copy, asked: m.ReadCopy) -> m.CopyRead:
-    if not has_topic_id(copy):
+    if not directory_matches_topic_id(copy):
         return m.CopyRead()
     survey = Survey(copy.store, copy.config)
     if survey.crashed or names.FAILED in survey.sizes:
         # Otherwise the page cache has all that the journal has.
-        survey = LogAtRest(copy.store.directory, copy.store.files).build_survey(copy.config, searches=False)
+        survey = LogAtRest(copy.store.directory, copy.store.files).survey_expected_contents(copy.config, searches=False)
     batches = read_intact_batches(survey, asked.offset, asked.end)
     return m.CopyRead(batches=batches, committed=survey.committed, compacted=survey.is_compacted(asked.offset))

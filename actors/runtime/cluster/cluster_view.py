@@ -74,7 +74,7 @@ class ClusterView(Component):
         self._awaited: list[int] = []
         self._controller: Lane | None = None
 
-    def now_ms(self) -> int:
+    def monotonic_ms(self) -> int:
         """The loop's own clock in milliseconds: it never goes back, and says nothing about the time of day."""
         return int(self.loop.time() * 1000)
 
@@ -124,7 +124,7 @@ class ClusterView(Component):
             return 0
         return errors.LeaderNotAvailableError.code if state.leader < 0 else errors.NotLeaderOrFollowerError.code
 
-    async def wait_applied(self, committed: int, timeout_s: float) -> bool:
+    async def wait_for_metadata_offset(self, committed: int, timeout_s: float) -> bool:
         """Wait until the image holds all records below ``committed``; False if that takes longer than ``timeout_s``."""
         if self.applied < committed:
             heapq.heappush(self._awaited, committed)
@@ -168,13 +168,13 @@ class ClusterView(Component):
         """Keep this view current, in a process that is no Gateway. ``on_applied`` runs before the waiters."""
 
         def on_committed(message: Committed) -> None:
-            self.apply(message.offset, message.next_offset, message.records, message.snapshot)
+            self.apply_metadata_records(message.offset, message.next_offset, message.records, message.snapshot)
             on_applied(message)
             self.notify_changed()
 
-        return self.subscribe(run_dir, on_committed, lambda: self.applied)
+        return self.subscribe_to_metadata(run_dir, on_committed, lambda: self.applied)
 
-    def subscribe(
+    def subscribe_to_metadata(
         self, run_dir: Path, take: Callable[[Committed], None], applied: Callable[[], int], *, packed: bool = False
     ) -> MetadataLane:
         """Keep this view's lane to the Controller. ``take`` must apply the records; see ``MetadataLane``."""
@@ -217,9 +217,13 @@ class ClusterView(Component):
                 raise errors.RequestTimedOutError("the controller cannot be reached")
         # The answer may take long (it waits for a commit or for the end of a reassignment). A late one only makes Node
         # ping the Controller, and a healthy Controller answers pings.
-        return await self.suspicion.request(lane, message, timeout_s=max(0.05, deadline - self.loop.time()))
+        return await self.suspicion.request_with_hang_detection(
+            lane, message, timeout_s=max(0.05, deadline - self.loop.time())
+        )
 
-    async def call_replica(self, topic_id: str, partition: int, message: Message, timeout_s: float) -> AnyMessage:
+    async def call_local_follower(
+        self, topic_id: str, partition: int, message: Message, timeout_s: float
+    ) -> AnyMessage:
         """The answer of this host's follower of the partition. Raises ``OSError`` if none runs, or ``LaneError``."""
         lane = await self.system.dial(socket_path(self.data_dir / "run", f"replica-{topic_id}-{partition}"))
         try:
@@ -227,7 +231,7 @@ class ClusterView(Component):
         finally:
             lane.close()
 
-    def apply(
+    def apply_metadata_records(
         self, offset: int, next_offset: int, records: list[MetadataRecord], snapshot: bool
     ) -> tuple[Collection[Key], list[Topic]]:
         """Apply committed metadata: records that are applied already are skipped, and a snapshot replaces the image.

@@ -6,7 +6,7 @@ metadata quorum how far the metadata log is committed, and waits until its own i
 
 A confirmation is a lease for half a session timeout: no silent node is fenced in less than a whole one. A node whose
 lanes close may be fenced at once, so that ends the lease. But a leader can also be replaced before it notices anything,
-as by a drain. So a caller that needs certainty sends a new request (``confirm`` with ``began``); only fetches rely on
+as by a drain. So a caller that needs certainty sends a new request (``wait_for_confirmation`` with ``began``); only fetches rely on
 an earlier answer. A cluster of one node needs none of this.
 """
 
@@ -38,7 +38,7 @@ class View(Protocol):
 
     def spawn(self, work: Coroutine[Any, Any, bool]) -> asyncio.Task[bool]: ...
     async def call_controller(self, message: Message, timeout_s: float) -> AnyMessage: ...
-    async def wait_applied(self, committed: int, timeout_s: float) -> bool: ...
+    async def wait_for_metadata_offset(self, committed: int, timeout_s: float) -> bool: ...
 
 
 class Confirmation:
@@ -61,7 +61,7 @@ class Confirmation:
         self._asking: asyncio.Task[bool] | None = None
 
     @property
-    def confirmed(self) -> bool:
+    def is_confirmed(self) -> bool:
         """Whether a confirmation holds at this moment."""
         return self._single_node or self._cluster.loop.time() < self._lease_end
 
@@ -74,7 +74,7 @@ class Confirmation:
         """Whether a confirmation has held at some moment since ``began``."""
         return self._single_node or self._lease_end >= began
 
-    def is_fresh(self, began: float) -> bool:
+    def is_confirmed_since(self, began: float) -> bool:
         """Whether a confirmation has come that was asked for after ``began``."""
         return self._single_node or self._confirmed_at >= began
 
@@ -108,12 +108,12 @@ class Confirmation:
         self._asking = self._cluster.spawn(self._request_confirmation(timeout_s))
         return self._asking
 
-    async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
+    async def wait_for_confirmation(self, timeout_s: float, *, began: float | None = None) -> bool:
         """Wait for a confirmation, one asked for after ``began`` if that is given; False if it takes too long."""
         now = self._cluster.loop.time()
         # With distant voters, each answer may have expired when it comes. It still serves the earlier callers.
         deadline, asked_from = now + timeout_s, now if began is None else began
-        while not (self._single_node or self._confirmed_at >= asked_from or (began is None and self.confirmed)):
+        while not (self._single_node or self._confirmed_at >= asked_from or (began is None and self.is_confirmed)):
             left = deadline - self._cluster.loop.time()
             if left <= 0:
                 return False
@@ -123,7 +123,7 @@ class Confirmation:
                 await asyncio.sleep(AGAIN_S)
         return True
 
-    async def catch_up(self) -> bool:
+    async def catch_up_metadata(self) -> bool:
         """Wait until the image has all that is committed, also on a single node; False after ``CATCH_UP_S``."""
         deadline = self._cluster.loop.time() + CATCH_UP_S
         while not await self._start_request(ASK_S):
@@ -140,7 +140,7 @@ class Confirmation:
             quorum = await cluster.call_controller(DescribeQuorum(), timeout_s)
             if not isinstance(quorum, QuorumDescribed) or not self._has_majority(quorum):
                 return False
-            if not await cluster.wait_applied(quorum.committed, timeout_s):
+            if not await cluster.wait_for_metadata_offset(quorum.committed, timeout_s):
                 return False
             self._lease_end = began + self._lease_s if began > self._revoked_at else max(self._lease_end, began)
             self._confirmed_at, self._unanswered_since = began, None

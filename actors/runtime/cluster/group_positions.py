@@ -10,7 +10,7 @@ from ...messages import Assignee, GroupPositions
 from ...metadata.image import Key, MetadataImage
 
 
-def find_offsets(group: GroupPositions, image: MetadataImage) -> dict[Key, int]:
+def committed_offsets_by_partition(group: GroupPositions, image: MetadataImage) -> dict[Key, int]:
     """The committed offsets."""
     return {
         (topic_id, partition): offset
@@ -21,7 +21,7 @@ def find_offsets(group: GroupPositions, image: MetadataImage) -> dict[Key, int]:
     }
 
 
-def find_owners(assignees: Iterable[Assignee], image: MetadataImage) -> dict[Key, Member]:
+def members_by_partition(assignees: Iterable[Assignee], image: MetadataImage) -> dict[Key, Member]:
     """The member of each assigned partition."""
     owners: dict[Key, Member] = {}
     for assignee in assignees:

@@ -94,7 +94,7 @@ class LeaderLanes:
         """Closes outdated lanes in steps, because a deletion of topics may affect thousands."""
         return Line(self._system.pacer, self._system.loop)
 
-    def call(
+    def call_leader(
         self, image: MetadataImage, state: PartitionChanged, message: Message, on_reply: OnReply, timeout_s: float
     ) -> None:
         """Ask once, as ``Lane.call`` does. The reply is ``LaneClosed`` if the actor cannot be reached."""
@@ -102,7 +102,9 @@ class LeaderLanes:
 
         def send(lane: Lane) -> None:
             if state.leader == self._node:
-                self._suspicion.call(lane, message, on_reply=on_reply, timeout_s=timeout_s, probe=_PROBE)
+                self._suspicion.call_with_hang_detection(
+                    lane, message, on_reply=on_reply, timeout_s=timeout_s, probe=_PROBE
+                )
             else:
                 lane.call(message, on_reply=on_reply, timeout_s=timeout_s)
 
@@ -115,9 +117,9 @@ class LeaderLanes:
         self._image = image
         # A job that has not begun yet will see this image.
         if self._cleanup_jobs.job_count < 2:
-            self._cleanup_jobs.add(self._drop_outdated())
+            self._cleanup_jobs.add_job(self._close_outdated_lanes())
 
-    def _drop_outdated(self) -> Steps[None]:
+    def _close_outdated_lanes(self) -> Steps[None]:
         for route in self._pool.active_keys:
             state = self._image.partition(route.topic_id, route.partition)
             if state is None or (state.leader, state.leader_epoch) != (route.leader, route.epoch):

@@ -41,14 +41,14 @@ class Topics:
         return self._system.metadata.image
 
     @property
-    def applied(self) -> int:
+    def applied_offset(self) -> int:
         """The offset of the metadata log below which the image has all records."""
         return self._system.metadata.applied
 
     @property
-    def partitions(self) -> dict[str, tuple[str, int]]:
-        """See ``SharedMetadata.partitions``."""
-        return self._system.metadata.partitions
+    def topic_ids_and_partition_counts(self) -> dict[str, tuple[str, int]]:
+        """See ``SharedMetadata.topic_ids_and_partition_counts``."""
+        return self._system.metadata.topic_ids_and_partition_counts
 
     def may_describe(self, settings: AclsSection, principal: str, host: str, topic: str) -> bool:
         """Whether the ACLs let this client describe the topic."""

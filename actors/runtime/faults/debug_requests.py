@@ -22,7 +22,7 @@ Asked = m.Inspect | m.ReadLines | m.SetFaults | m.InjectActorFault
 DISCONNECTED = "a fault has closed the connection"
 
 
-def crash() -> NoReturn:
+def raise_injected_crash() -> NoReturn:
     """Fail as a defect in the actor would."""
     raise RuntimeError("crashed on purpose")
 
@@ -53,15 +53,15 @@ class DebugRequests:
         loop = self._shell.system.loop
         match message:
             case m.Inspect():
-                return m.Inspected(work=self._shell.work_metrics(), owed=self._pending_requests())
+                return m.Inspected(work=self._shell.work_metrics(), owed=self._pending_request_counts())
             case m.ReadLines(trace=True):
-                return m.LinesRead(lines=taps.read_trace(loop, message.actor, message.after_us))
+                return m.LinesRead(lines=taps.start_or_read_trace(loop, message.actor, message.after_us))
             case m.ReadLines():
                 return m.LinesRead(lines=self._log.lines_for_actor(message.actor, message.after_us))
             case m.SetFaults():
                 self._set_faults(message.faults)
             case m.InjectActorFault(how="disconnect"):
-                self._disconnect(message.actor)
+                self._close_connections(message.actor)
             case m.InjectActorFault():
                 if not self._shell.inject_actor_fault(message):
                     return m.Refused(code=InvalidRequestError.code, reason=f"{message.actor} is not here")
@@ -69,7 +69,7 @@ class DebugRequests:
 
     def _set_faults(self, faults: list[Fault]) -> None:
         loop, spec = self._shell.system.loop, self._shell.spec
-        taps.set_faults(loop, [fault for fault in faults if fault.verb not in HOST_VERBS])
+        taps.set_network_faults(loop, [fault for fault in faults if fault.verb not in HOST_VERBS])
         mine = [fault for fault in faults if fault.verb in HOST_VERBS and Target(spec.node) in fault.targets]
         if mine or self._host_faults is not None:
             self._host_faults = self._host_faults or HostFaults(loop, spec.kind)
@@ -77,9 +77,11 @@ class DebugRequests:
 
     def _lanes_with_peers(self) -> list[tuple[Lane, m.Hello]]:
         lane_table = self._shell.system.lane_table
-        return [(lane, lane.peer) for lane in lane_table.lanes() if lane.peer is not None] if lane_table else []
+        return (
+            [(lane, lane.peer) for lane in lane_table.all_open_lanes() if lane.peer is not None] if lane_table else []
+        )
 
-    def _pending_requests(self) -> dict[str, int]:
+    def _pending_request_counts(self) -> dict[str, int]:
         """The senders of requests count them, so the metric is also correct for an actor that hangs."""
         owed: Counter[str] = Counter()
         for lane, peer in self._lanes_with_peers():
@@ -87,7 +89,7 @@ class DebugRequests:
                 owed[peer.actor] += lane.pending_request_count
         return dict(owed)
 
-    def _disconnect(self, actor: str) -> None:
+    def _close_connections(self, actor: str) -> None:
         """Close the connections of one actor, or of the process; without ``actor`` those that leave the node."""
         spec = self._shell.spec
         for lane, peer in self._lanes_with_peers():

@@ -19,7 +19,7 @@ import msgspec
 
 from logeion.host import short_socket_path
 
-from ...lanes.handover import bind_path
+from ...lanes.handover import bind_unix_socket
 from ...settings.config import Config
 
 # JSON log lines show this name, and users filter by it.
@@ -46,7 +46,7 @@ class Outage(msgspec.Struct, frozen=True, tag=True):
 
 
 def connect_to_launcher(run_dir: Path) -> socket.socket:
-    """A socket for ``send_order``. Raises ``OSError`` unless the command watches a node that is ready."""
+    """A socket for ``send_outage_request``. Raises ``OSError`` unless the command watches a node that is ready."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     sock.setblocking(False)
     try:
@@ -58,7 +58,7 @@ def connect_to_launcher(run_dir: Path) -> socket.socket:
     return sock
 
 
-def send_order(command: socket.socket, outage: Outage | Stop) -> None:
+def send_outage_request(command: socket.socket, outage: Outage | Stop) -> None:
     """Send the order, and close the socket. A command that has stopped listening ends the node anyway."""
     with command, contextlib.suppress(OSError):
         command.send(msgspec.msgpack.encode(outage))
@@ -81,7 +81,7 @@ class Orders:
         self._decoder = msgspec.msgpack.Decoder(Outage | Stop if config.chaos.enabled else Stop)
         # A node on a full disk runs without this socket.
         with contextlib.suppress(OSError):
-            bind_path(self._sock, run_dir / SOCKET)
+            bind_unix_socket(self._sock, run_dir / SOCKET)
             poll.register(self._sock, select.POLLIN)
 
     def receive(self) -> Outage | Stop | None:

@@ -33,7 +33,7 @@ def _close_and_free_slot(fd: int) -> None:
         _thread_slots.release()
 
 
-def _close(fd: int) -> None:
+def _close_in_thread_if_large(fd: int) -> None:
     large = False
     with contextlib.suppress(OSError):
         found = os.fstat(fd)
@@ -48,12 +48,12 @@ def _close(fd: int) -> None:
 
 
 @contextlib.contextmanager
-def _held_open(path: str) -> Iterator[None]:
+def _hold_open_if_large(path: str) -> Iterator[None]:
     """Keep a large file open while it is unlinked, so that a thread can free its blocks."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
             if os.stat(path).st_size >= LARGE_BYTES:
-                stack.callback(_close, os.open(path, os.O_RDONLY))
+                stack.callback(_close_in_thread_if_large, os.open(path, os.O_RDONLY))
         yield
 
 
@@ -92,12 +92,12 @@ class LargeFiles(Files):
     def link(self, source: str, target: str) -> None:
         self._retry_with_reserve(super().link, source, target)
 
-    def lock(self, path: str) -> int:
-        return self._retry_with_reserve(super().lock, path)
+    def acquire_file_lock(self, path: str) -> int:
+        return self._retry_with_reserve(super().acquire_file_lock, path)
 
     def close(self, fd: int) -> None:
-        _close(fd)
+        _close_in_thread_if_large(fd)
 
     def unlink(self, path: str) -> None:
-        with _held_open(path):
+        with _hold_open_if_large(path):
             super().unlink(path)

@@ -28,15 +28,15 @@ class OwnFiles(LargeFiles):
         self._open[fd] = None
         return fd
 
-    def duplicate(self, fd: int) -> int:
+    def duplicate_descriptor(self, fd: int) -> int:
         self._check_not_released()
-        copy = super().duplicate(fd)
+        copy = super().duplicate_descriptor(fd)
         self._open[copy] = None
         return copy
 
-    def lock(self, path: str) -> int:
+    def acquire_file_lock(self, path: str) -> int:
         self._check_not_released()
-        fd = super().lock(path)
+        fd = super().acquire_file_lock(path)
         self._open[fd] = None
         return fd
 

@@ -42,7 +42,7 @@ DOUBTFUL = 16 * 1024 * 1024
 _allowance = cache(host.cpu_and_memory_limits)
 
 
-def worker_count(config: Config) -> int:
+def max_worker_count(config: Config) -> int:
     """The most workers that the node has on this host."""
     return config.max_workers(*_allowance())
 
@@ -56,7 +56,7 @@ def journal_budget_bytes(config: Config, disk_bytes: int) -> int:
     """The most that a worker's two journals hold together. All workers get up to three quarters of the largest file."""
     if not config.storage.reserve_bytes:
         return 2 * journal.FULL_BYTES
-    share = headroom_bytes(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // worker_count(config)
+    share = headroom_bytes(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // max_worker_count(config)
     return min(share, 2 * journal.FULL_BYTES) // journal.STEP_BYTES * journal.STEP_BYTES
 
 
@@ -77,7 +77,7 @@ def refill_reserve(data_dir: str, config: Config) -> None:
         free, disk_bytes = files.free_and_total_bytes(data_dir)
         half = headroom_bytes(config.storage.reserve_bytes, disk_bytes) // 2
         base = min(BASE + EACH * len(os.listdir(data_dir)), half) // PIECE * PIECE
-        full = min(base + worker_count(config) * journal_budget_bytes(config, disk_bytes), half) // PIECE * PIECE
+        full = min(base + max_worker_count(config) * journal_budget_bytes(config, disk_bytes), half) // PIECE * PIECE
         status = os.fstat(fd)
         # ``cp`` makes holes of the allocated blocks. ZFS counts written blocks late, but they are no zeros.
         sparse = status.st_blocks * 512 < status.st_size // 2 and not any(os.pread(fd, HEAD, status.st_size // 2))
@@ -87,7 +87,7 @@ def refill_reserve(data_dir: str, config: Config) -> None:
             os.ftruncate(fd, full)
         elif end > size:
             os.ftruncate(fd, size)
-            _grow(fd, size, end)
+            _grow_file(fd, size, end)
         else:
             return
         if full:
@@ -97,7 +97,7 @@ def refill_reserve(data_dir: str, config: Config) -> None:
         files.sync_dir(data_dir)
 
 
-def _grow(fd: int, size: int, end: int) -> None:
+def _grow_file(fd: int, size: int, end: int) -> None:
     # Piece by piece: btrfs frees only whole extents.
     while size < end and host.allocate_blocks(fd, size, min(PIECE, end - size)):
         size += PIECE

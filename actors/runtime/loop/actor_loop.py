@@ -18,7 +18,7 @@ from typing import Any
 from ...lanes.scopes import running
 from ...messages import Hello, Work
 from .actor_exit import ActorExit
-from .actor_scope import ActorScope, frames_in
+from .actor_scope import ActorScope, frame_arguments
 
 # The least number of timers at which the cancelled ones are removed.
 TIMERS_MIN = 64
@@ -83,7 +83,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def work_metrics(self) -> Work:
         """The actor's metrics."""
-        held = sum(1 for _, arguments in self.scope.held or () if frames_in(arguments))
+        held = sum(1 for _, arguments in self.scope.held or () if frame_arguments(arguments))
         return Work(self.scope.worked_before_s + self.scope.worked_s, held, self.paused)
 
     def pause(self) -> None:
@@ -129,7 +129,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         # The held callbacks run at once, so that later frames of the same connection cannot overtake them.
         for callback, arguments in held:
             self.enter(callback, *arguments)
-            for frame in frames_in(arguments):
+            for frame in frame_arguments(arguments):
                 frame.release()
 
     # What asyncio asks of a loop
@@ -145,7 +145,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         if not self.ended:
-            self.scope.fail(context.get("exception") or RuntimeError(str(context.get("message"))))
+            self.scope.report_uncaught_error(context.get("exception") or RuntimeError(str(context.get("message"))))
 
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> Handle:  # type: ignore[override]
         if context is None:

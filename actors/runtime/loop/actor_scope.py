@@ -40,7 +40,7 @@ class ActorScope(Scope):
         if self.ended:
             return
         if self.held is not None:
-            for frame in frames_in(arguments):
+            for frame in frame_arguments(arguments):
                 # The frame's bytes are borrowed: they are overwritten once this call returns.
                 frame.retain()
             self.held.append((callback, arguments))
@@ -52,7 +52,7 @@ class ActorScope(Scope):
         except BaseException as error:
             self._on_exception(error)
         finally:
-            self._leave(before, began)
+            self._leave_scope(before, began)
 
     def waits_for_disk(self) -> bool:
         return self.job_is_alive is not None and self.job_is_alive()
@@ -68,7 +68,7 @@ class ActorScope(Scope):
         except BaseException as error:
             self._on_exception(error)
         finally:
-            self._leave(before, began)
+            self._leave_scope(before, began)
 
     def call_with_four_args(
         self, callback: Callable[..., object], first: Any, second: Any, third: Any, fourth: Any
@@ -83,16 +83,16 @@ class ActorScope(Scope):
         except BaseException as error:
             self._on_exception(error)
         finally:
-            self._leave(before, began)
+            self._leave_scope(before, began)
 
     def _on_exception(self, error: BaseException) -> None:
         if isinstance(error, ActorExit):
             self._on_exit(error.status)
         else:
             # Also a CancelledError: the loop of the process would end the whole process for it.
-            self.fail(error)
+            self.report_uncaught_error(error)
 
-    def _leave(self, before: AbstractEventLoop | None, began: float) -> None:
+    def _leave_scope(self, before: AbstractEventLoop | None, began: float) -> None:
         running.loop = before
         self.worked_s += monotonic() - began
 
@@ -105,7 +105,7 @@ class ActorScope(Scope):
         finally:
             _set_running_loop(before)
 
-    def fail(self, error: BaseException) -> None:
+    def report_uncaught_error(self, error: BaseException) -> None:
         """Report an exception that the actor has not caught."""
         try:
             self._on_error(error)
@@ -116,12 +116,12 @@ class ActorScope(Scope):
         """Drop the references to the ended actor."""
         self._loop = None
         self.job_is_alive = None
-        self._on_exit = self._on_error = ignore
+        self._on_exit = self._on_error = do_nothing
 
 
-def ignore(*arguments: object) -> None:
+def do_nothing(*arguments: object) -> None:
     """Takes the place of an ended actor's callback (docs/design/event-loops.md#garbage-collection)."""
 
 
-def frames_in(arguments: tuple[Any, ...]) -> list[Frame]:
+def frame_arguments(arguments: tuple[Any, ...]) -> list[Frame]:
     return [argument for argument in arguments if isinstance(argument, Frame)]

@@ -37,9 +37,9 @@ class DiskQueue:
     ) -> None:
         """Call ``begin`` as the actor of this loop once a thread is free, and never within other code of the actor."""
         (self._urgent if urgent else self._background).append(partial(run_as_actor, loop, begin))
-        self._schedule()
+        self._schedule_job_start()
 
-    def start(self, work: Callable[[], object], done: Callable[[Future[Any]], None], *, urgent: bool) -> None:
+    def start_job(self, work: Callable[[], object], done: Callable[[Future[Any]], None], *, urgent: bool) -> None:
         """Take the free thread. ``done`` is called in the loop of the process, also if the actor has ended."""
         future = self._threads().submit(work)
         self._running[future] = urgent, done
@@ -47,7 +47,7 @@ class DiskQueue:
 
     def _on_job_done(self, future: Future[Any]) -> None:
         _, done = self._running.pop(future)
-        self._schedule()
+        self._schedule_job_start()
         done(future)
 
     def _next_queue(self) -> deque[Callable[[], None]] | None:
@@ -57,7 +57,7 @@ class DiskQueue:
             return self._background
         return self._urgent or None
 
-    def _schedule(self) -> None:
+    def _schedule_job_start(self) -> None:
         if not self._scheduled and self._next_queue():
             self._scheduled = True
             self._loop.call_soon(self._start_jobs)
@@ -67,4 +67,4 @@ class DiskQueue:
             if waiting := self._next_queue():
                 waiting.popleft()()
         self._scheduled = False
-        self._schedule()
+        self._schedule_job_start()

@@ -52,7 +52,7 @@ class Pacer:
     @property
     def urgency(self) -> float:
         """The highest urgency of a line. It counts for all background work, whose claim that line may wait for."""
-        return max((urgency for line, urgency in self._urgencies.items() if not line.halted), default=0.0)
+        return max((urgency for line, urgency in self._urgencies.items() if not line.is_closed_or_paused), default=0.0)
 
     def set_urgency(self, line: Line, urgency: float) -> None:
         """From 0 to 1: how far this background line is behind. Pauses shrink with it, and turns grow."""
@@ -89,7 +89,7 @@ class Pacer:
     def grant_next_claims(self) -> None:
         """Grant the next claim of each kind whose holder is done, has ended, or is paused."""
         for waiting in self._claims.values():
-            while waiting and (waiting[0][0].over or waiting[0][1].halted):
+            while waiting and (waiting[0][0].over or waiting[0][1].is_closed_or_paused):
                 waiting.popleft()
                 if waiting:
                     self.mark_ready(waiting[0][1])
@@ -142,27 +142,27 @@ class Line:
         return len(self._jobs)
 
     @property
-    def halted(self) -> bool:
+    def is_closed_or_paused(self) -> bool:
         """Whether the line is closed, or an operator has paused its actor."""
         return self.closed or getattr(self.loop, "paused", False)
 
-    def add(self, job: Steps[None]) -> None:
+    def add_job(self, job: Steps[None]) -> None:
         """Do this job after the others. It may end before this call returns."""
         self._jobs.append(job)
         if len(self._jobs) == 1:
             self._pacer.run_or_enqueue(self)
 
     def add_call(self, call: Callable[[], None]) -> None:
-        """``add`` for a job of one step."""
-        self.add(run_in_thread(call, long=False))
+        """``add_job`` for a job of one step."""
+        self.add_job(run_in_thread(call, long=False))
 
     def add_with_backpressure(self, job: Steps[None]) -> None:
-        """``add`` for jobs that cannot be refused, and yield only None. A full line finishes its oldest job now."""
-        self.add(job)
+        """``add_job`` for jobs that cannot be refused, and yield only None. A full line finishes its oldest job now."""
+        self.add_job(job)
         while len(self._jobs) > BEHIND_MAX and not self.closed:
-            self._step()
+            self._run_next_step()
 
-    async def run(self, job: Steps[T]) -> T:
+    async def run_job(self, job: Steps[T]) -> T:
         """The result of this job, or its exception."""
         result: asyncio.Future[T] = self.loop.create_future()
 
@@ -177,7 +177,7 @@ class Line:
                 if not result.done():
                     result.set_result(value)
 
-        self.add(run_and_set_result())
+        self.add_job(run_and_set_result())
         return await result
 
     def close(self) -> None:
@@ -189,13 +189,13 @@ class Line:
 
     def run_until(self, until: float) -> None:
         """Take one step, and further steps until that time."""
-        while self._jobs and not self.closed and self._step():
+        while self._jobs and not self.closed and self._run_next_step():
             if self._jobs and self.loop.time() >= until:
                 self._pacer.mark_ready(self)
                 break
         self._pacer.grant_next_claims()
 
-    def _step(self) -> bool:
+    def _run_next_step(self) -> bool:
         """Returns False if the next step has to wait."""
         try:
             need = next(self._jobs[0])

@@ -63,7 +63,7 @@ class SharedThreads(Executor):
             while wait and self._running:
                 self._changed.wait()
 
-    def abandon(self, on_idle: Callable[[], object]) -> bool:
+    def cancel_and_notify_when_idle(self, on_idle: Callable[[], object]) -> bool:
         """Begin no further call. True if no call runs; otherwise a thread calls ``on_idle`` after the last call."""
         with self._changed:
             self._cancel_waiting()

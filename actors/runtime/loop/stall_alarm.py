@@ -34,7 +34,7 @@ class StallAlarm(Component):
         self._alarm = Alarm(loop, self._on_timer)
         self._late_at = math.inf
 
-    def time(self) -> float:
+    def check_stall_and_get_time(self) -> float:
         """The loop's time. A stall is reported first, so that it moves no deadline which is set after it."""
         now = self.loop.time()
         if now > self._late_at:
@@ -42,15 +42,15 @@ class StallAlarm(Component):
             self._stalled(seconds)
         return now
 
-    def set(self, at: float) -> None:
+    def set_deadline(self, at: float) -> None:
         """Call ``due`` at this time of the loop's clock at the latest."""
         now = self.loop.time()
         at = min(at, now + max(LEAST_S, SHARE * (at - now)))
         if at < self._alarm.at:
-            self._alarm.set(at)
+            self._alarm.set_if_earlier(at)
             self._late_at = max(now, at) + LATE_S
 
     def _on_timer(self) -> None:
-        self.time()
+        self.check_stall_and_get_time()
         self._late_at = math.inf
         self._due()

@@ -28,7 +28,7 @@ def set_up_logging(section: LogSection, actor: str) -> None:
     handler = _Handler(sys.stderr)
     form = make_formatter(section.format, actor)
     handler.setFormatter(form)
-    handler.addFilter(quiet_start.is_shown)
+    handler.addFilter(quiet_start.should_show_record)
     _root.addHandler(handler)
     outlet = getattr(sys.stderr, "buffer", None)
     if isinstance(outlet, Outlet):

@@ -20,5 +20,5 @@ def show_routine_logs() -> None:
         _flag[0] = 0
 
 
-def is_shown(record: logging.LogRecord) -> bool:
+def should_show_record(record: logging.LogRecord) -> bool:
     return record.levelno >= logging.WARNING or _flag is None or not _flag[0]

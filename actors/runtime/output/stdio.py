@@ -107,7 +107,7 @@ def _write_nonblocking(descriptor: int, data: bytes) -> int:
     return write_nonblocking(descriptor, data, PIECE)
 
 
-def install_outlets() -> None:
+def install_nonblocking_stdio() -> None:
     """Send standard output and standard error through outlets, in this process and in its forks.
 
     A closed descriptor 0, 1 or 2 becomes the null device. Otherwise our next file would get that number, and log lines

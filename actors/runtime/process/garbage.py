@@ -83,7 +83,7 @@ class GarbageCollector:
             if self._needs_full_collection(now):
                 gc.collect()
                 self._alive, self._needless_at = sys.getallocatedblocks(), now
-            host.give_back_memory()
+            host.release_free_heap_memory()
             self._not_before = now + (time.thread_time() - began) / TIME_SHARE
         self._loop.call_later(CHECK_S, self._collect_if_due)
 

@@ -7,7 +7,7 @@ import os
 import signal
 import time
 
-from logeion.host import children, descendants, has_live_descendants
+from logeion.host import child_pids, has_live_descendants, pids_with_descendants
 
 from ..signals import send_signal
 
@@ -27,7 +27,7 @@ def kill_descendants() -> None:
     """SIGKILL for every process below this one, however deep, and wait for them."""
     deadline = time.monotonic() + END_S
     while True:
-        send_signal(descendants(children(os.getpid())), signal.SIGKILL)
+        send_signal(pids_with_descendants(child_pids(os.getpid())), signal.SIGKILL)
         reap_children()
         if not has_live_descendants() or time.monotonic() > deadline:
             return

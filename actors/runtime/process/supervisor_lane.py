@@ -19,9 +19,9 @@ import msgspec
 
 from logeion.host import peer_is_same_user
 
-from ...lanes.handover import bind_path
+from ...lanes.handover import bind_unix_socket
 from ...lanes.kept_lane import KeptLane
-from ...lanes.lane import Lane, dial, pack, parse_frame_size, socket_path, unpack
+from ...lanes.lane import Lane, decode_frame, dial, encode_frame, parse_frame_size, socket_path
 from ...lanes.stream import FrameError
 from ...messages import AnyMessage, Hello, ListActors, Message
 
@@ -51,7 +51,7 @@ class Listener:
         self.stuck: bool = False
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.setblocking(False)
-        bind_path(self._socket, path, backlog=8)
+        bind_unix_socket(self._socket, path, backlog=8)
 
     @property
     def descriptors(self) -> list[int]:
@@ -118,14 +118,14 @@ class NodeEnd(Listener):
                 del self._out[: self._lane.send(self._out)]
             except (BlockingIOError, InterruptedError):
                 if len(self._out) > UNREAD_MAX:
-                    self._close("the node agent does not read")
+                    self._close_lane("the node agent does not read")
                 return
             except OSError:
                 # Node is gone. The lane stays open until Node's last messages are read.
                 self._out.clear()
 
     def _buffer_message(self, message: Message) -> None:
-        for part in pack(0, message, ())[0]:
+        for part in encode_frame(0, message, ())[0]:
             assert isinstance(part, bytes)
             self._out += part
 
@@ -134,7 +134,7 @@ class NodeEnd(Listener):
         if lane is None:
             return False
         # There is only one Node, so an earlier lane belongs to a Node that is gone.
-        self._close("")
+        self._close_lane("")
         self._lane = lane
         self._buffer_message(self._hello)
         self.flush()
@@ -149,11 +149,11 @@ class NodeEnd(Listener):
             except ConnectionResetError:
                 data = b""  # Node has ended before it read our last messages
             except OSError as error:
-                self._close(error.strerror or str(error))
+                self._close_lane(error.strerror or str(error))
                 break
             if not data:
                 last = self._parse_frames()
-                self._close("")
+                self._close_lane("")
                 return last
             self._in += data
         return self._parse_frames()
@@ -167,9 +167,9 @@ class NodeEnd(Listener):
                     raise FrameError(f"a frame of {size} bytes")
                 if len(self._in) < size:
                     break
-                _, message, _ = unpack(memoryview(self._in)[:size])
+                _, message, _ = decode_frame(memoryview(self._in)[:size])
             except (FrameError, msgspec.DecodeError) as error:
-                self._close(str(error))
+                self._close_lane(str(error))
                 break
             self._in = self._in[size:]
             if self._greeted:
@@ -177,10 +177,10 @@ class NodeEnd(Listener):
             elif isinstance(message, Hello):
                 self._greeted = True
             else:
-                self._close(f"a lane begins with Hello, not with {type(message).__name__}")
+                self._close_lane(f"a lane begins with Hello, not with {type(message).__name__}")
         return messages
 
-    def _close(self, reason: str) -> None:
+    def _close_lane(self, reason: str) -> None:
         if self._lane is not None:
             if reason:
                 log.warning("the lane to the node agent is closed: %s", reason)
@@ -251,12 +251,12 @@ class SupervisorEnd:
             self._kept = KeptLane(
                 self._loop,
                 partial(dial, self._loop, self._path),
-                on_open=self._on_open,
+                on_open=self._on_lane_opened,
                 on_message=lambda lane, request, message, frame: self._on_message(message),
                 on_closed=lambda lane, reason: log.warning("the lane to the supervisor is closed: %s", reason),
             )
 
-    def _on_open(self, lane: Lane) -> None:
+    def _on_lane_opened(self, lane: Lane) -> None:
         if self._was_connected:
             lane.tell(ListActors())
         self._was_connected = True

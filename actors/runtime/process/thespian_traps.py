@@ -58,7 +58,7 @@ def die_with_parent(parent: int | None = None) -> None:
     Only for main threads whose parent's forking thread never ends: the signal comes with the end of that thread.
     """
     expected = os.getppid() if parent is None else parent
-    host.end_with_parent()
+    host.signal_on_parent_exit()
     if os.getppid() != expected:
         os._exit(EXIT_ORPHAN)
 
@@ -74,7 +74,7 @@ def restore_fault_signals() -> None:
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
 
 
-def _quiet_standard_streams() -> None:
+def _redirect_stdio_to_null() -> None:
     """Point standard input and output at the null device.
 
     Only the command uses these streams. A pipe that an actor held open would hang the pipe's reader.
@@ -95,12 +95,12 @@ def _init_forked_process(title: str) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD, *FAULT_SIGNALS):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])  # see ``create_child``
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])  # see ``create_child_actor``
     # Listeners and lanes of the parent would go on accepting after its end, and its locks would stay taken. The objects
     # that believe to own these descriptors are never freed: they hang on the stack that forked, which ends by
     # ``os._exit`` only.
     host.close_inherited_fds(_kept)
-    _quiet_standard_streams()
+    _redirect_stdio_to_null()
     host.set_process_title(title)
 
 
@@ -159,7 +159,7 @@ def _interrupt_wait(*arguments: Any, **flags: bool) -> None:
         _original_interrupt_wait(*arguments, **flags)
 
 
-def keep_open(descriptor: int) -> None:
+def keep_open_in_children(descriptor: int) -> None:
     """Let all processes of the tree inherit this descriptor, and no other."""
     _kept.add(descriptor)
 
@@ -188,7 +188,7 @@ def install_workarounds(node: int | str) -> None:
     host.raise_descriptor_limit()
 
 
-def create_child(parent: Actor, kind: type, requirements: dict[str, Any]) -> tuple[Any, Any]:
+def create_child_actor(parent: Actor, kind: type, requirements: dict[str, Any]) -> tuple[Any, Any]:
     """Create an actor. Returns its ``multiprocessing.Process`` and its address, or raises ``OSError``.
 
     Thespian hides a fork that failed, and returns an address all the same.

@@ -53,9 +53,9 @@ def serve(client: str, tree: str, bootstrap: str) -> None:
     """Measures each shape of the standard input, and prints its figures."""
     sys.path.insert(0, tree)
     if client == COMPILED:
-        from logeion.client.answers import COMPILED_FROM_BYTES, prepare_decoder
+        from logeion.client.answers import COMPILED_FROM_BYTES, load_compiled_decoder_if_large
 
-        prepare_decoder(COMPILED_FROM_BYTES)  # the answers of a warm-up may be too small for that
+        load_compiled_decoder_if_large(COMPILED_FROM_BYTES)  # the answers of a warm-up may be too small for that
     for line in sys.stdin:
         shape = msgspec.json.decode(line, type=Shape)
         name = client.replace("-", "_") if client in ALL_PEERS else "logeion_aio" if shape.in_asyncio else "logeion"

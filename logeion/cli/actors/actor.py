@@ -37,7 +37,7 @@ def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show where the actor runs, its metrics and its last error."""
     from logeion.cli.actors.tree_lines import format_last_error
 
-    found = AnyNode(bootstrap, timeout_s).get(PATH, ActorDetail, target=actor)
+    found = AnyNode(bootstrap, timeout_s).get_json(PATH, ActorDetail, target=actor)
     if output == "json":
         print_json(msgspec.to_builtins(found))
         return
@@ -72,7 +72,7 @@ def log(actor: str, lines: int, follow: bool, output: str, bootstrap: str, timeo
     Each process keeps 1,000 lines, and its node keeps the errors.
     """
     cluster = AnyNode(bootstrap, timeout_s)
-    first = cluster.get(LOG, Lines, target=actor)
+    first = cluster.get_json(LOG, Lines, target=actor)
     if not first.lines:
         print_err(f"{first.target} has logged nothing lately")
     for line in first.lines[-lines:]:

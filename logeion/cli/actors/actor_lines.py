@@ -16,9 +16,9 @@ from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import (
     escape_control_chars,
     escape_to_single_line,
-    guard_stdout,
     print_err,
     print_json_text,
+    translate_stdout_errors,
 )
 from logeion.console.steering import Line, Lines
 
@@ -46,7 +46,7 @@ def print_line(line: Line, output: str) -> None:
             f"{escape_to_single_line(line.kind).upper():<8}",
             escape_control_chars(line.text).replace("\n", "\n    "),
         )
-    with guard_stdout():
+    with translate_stdout_errors():
         click.echo(
             f"{click.style(when, dim=True)} {click.style(label, _COLOURS.get(line.kind))} {text}",
             color=False if "NO_COLOR" in os.environ else None,
@@ -60,9 +60,9 @@ def follow_lines(cluster: AnyNode, path: str, name: str, first: Lines) -> Iterat
     after_us = {target.node: first.lines[-1].at_us if first.lines else 0}
     for poll in itertools.count(1):
         time.sleep(POLL_S)
-        asked = name if trouble or poll % SEARCH_EVERY == 0 else target.name
+        asked = name if trouble or poll % SEARCH_EVERY == 0 else target.qualified_name
         try:
-            found = cluster.get(path, Lines, target=asked, after_us=after_us.get(target.node, 0))
+            found = cluster.get_json(path, Lines, target=asked, after_us=after_us.get(target.node, 0))
         except CliError as error:
             if error.exit_code == NOT_AUTHORISED:
                 raise
@@ -70,7 +70,7 @@ def follow_lines(cluster: AnyNode, path: str, name: str, first: Lines) -> Iterat
                 print_err(f"waiting: {error.message}")
             trouble = error.message
             continue
-        if trouble or found.target.name != target.name:
+        if trouble or found.target.qualified_name != target.qualified_name:
             print_err(f"following {found.target}")
         target, trouble = found.target, ""
         for line in found.lines:

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from logeion.cli.kit.admin_http import find_nodes
+from logeion.cli.kit.admin_http import discover_admin_nodes
 from logeion.cli.kit.common import (
     connection_options,
     output_option,
@@ -30,4 +30,4 @@ def actors(output: str, bootstrap: str, timeout_s: float) -> None:
 
 def fetch_actors(bootstrap: str, timeout_s: float) -> list[dict[str, Any]]:
     """The actors of all brokers, from ``GET /api/actors`` of each. Raises CliError."""
-    return [actor for node in find_nodes(bootstrap, timeout_s) for actor in node.request_json("/api/actors")]
+    return [actor for node in discover_admin_nodes(bootstrap, timeout_s) for actor in node.request_json("/api/actors")]

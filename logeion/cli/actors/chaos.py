@@ -12,7 +12,7 @@ from logeion.cli.kit.common import (
     FAILED,
     OK,
     F,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     output_option,
@@ -266,14 +266,14 @@ def run(file: Path, yes: bool, output: str, bootstrap: str, timeout_s: float) ->
 
     scenario, cluster = read_scenario(file), AnyNode(bootstrap, timeout_s)
     # A cluster that allows no faults refuses here, before a topic is created.
-    cluster.send_command(PATH, Order(verb="heal", dry_run=True))
+    cluster.post_fault_order(PATH, Order(verb="heal", dry_run=True))
     warning = ", destroying data of replicas" * any(step.do in DESTROYING for step in scenario.step)
-    confirm(
+    confirm_or_abort(
         f"Run {format_count(len(scenario.step), 'step')} against the cluster at {bootstrap}{warning}?",
         yes,
         unattended=False,
     )
-    report = run_scenario(scenario, bootstrap, lambda order: cluster.send_command(PATH, order))
+    report = run_scenario(scenario, bootstrap, lambda order: cluster.post_fault_order(PATH, order))
     if output == "json":
         print_json(msgspec.to_builtins(report))
     else:

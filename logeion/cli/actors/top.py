@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from logeion.cli.actors.tree import fetch_jobs
+from logeion.cli.actors.tree import fetch_programs
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options
-from logeion.cli.kit.hints import cluster_options
+from logeion.cli.kit.hints import given_connection_flags
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.cli.kit.units import Duration
@@ -39,39 +39,39 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen
 
-    cluster, shown = AnyNode(bootstrap, timeout_s), Top(cluster_options())
+    cluster, shown = AnyNode(bootstrap, timeout_s), Top(given_connection_flags())
 
     def fetch_findings() -> dict[str, Any] | None:
         try:
-            return cluster.get("/api/attention", dict[str, Any], limit=MOST)
+            return cluster.get_json("/api/attention", dict[str, Any], limit=MOST)
         except CliError as error:
             if error.exit_code != NOT_FOUND:
                 raise
             return None  # the node is of an older release
 
     def fetch_screen() -> screen.Picture:
-        overview = cluster.get("/api/overview", dict[str, Any])
-        topics = cluster.get("/api/topics", dict[str, Any], limit=PAGE)
+        overview = cluster.get_json("/api/overview", dict[str, Any])
+        topics = cluster.get_json("/api/topics", dict[str, Any], limit=PAGE)
         for skip in range(PAGE, topics["total"], PAGE):
-            topics["rows"] += cluster.get("/api/topics", dict[str, Any], limit=PAGE, skip=skip)["rows"]
-        groups = cluster.get("/api/groups", dict[str, Any], limit=MOST)
-        queues = cluster.get("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
-        mirrors = cluster.get("/api/mirrors", dict[str, Any], limit=MOST) if overview.get("has_mirrors") else None
+            topics["rows"] += cluster.get_json("/api/topics", dict[str, Any], limit=PAGE, skip=skip)["rows"]
+        groups = cluster.get_json("/api/groups", dict[str, Any], limit=MOST)
+        queues = cluster.get_json("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
+        mirrors = cluster.get_json("/api/mirrors", dict[str, Any], limit=MOST) if overview.get("has_mirrors") else None
         return shown.build_screen(
             overview,
             topics,
             groups,
-            cluster.get("/api/tree", Tree, limit=MOST),
+            cluster.get_json("/api/tree", Tree, limit=MOST),
             queues,
-            fetch_jobs(cluster),
+            fetch_programs(cluster),
             mirrors,
             fetch_findings(),
         )
 
     if stdout_is_terminal() and not once:
-        screen.watch("logeion top", fetch_screen, interval_s)
+        screen.show_refreshing_screen("logeion top", fetch_screen, interval_s)
         return
     # A rate needs two samples.
     fetch_screen()
     time.sleep(interval_s)
-    screen.print_once(fetch_screen())
+    screen.print_screen_once(fetch_screen())

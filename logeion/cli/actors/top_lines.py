@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 import msgspec
 from rich.text import Text
 
-from logeion.cli.actors.tree_lines import fault_lines, format_actor_problems, state_cell
+from logeion.cli.actors.tree_lines import format_actor_problems, format_fault_lines, state_cell
 from logeion.cli.kit.common import format_count, format_size
 from logeion.cli.kit.findings import format_findings
-from logeion.cli.kit.screen import Picture, align_columns, text_cell
+from logeion.cli.kit.screen import Picture, align_columns, escaped_text_cell
 from logeion.console.attention import Finding
 from logeion.console.jobs import Figures, Job
 from logeion.console.progress import format_age, format_state
@@ -36,7 +36,7 @@ class Series:
     def __init__(self) -> None:
         self.samples: deque[tuple[int, int | None]] = deque(maxlen=SAMPLES)
 
-    def rates(self) -> list[int | None]:
+    def rates_per_second(self) -> list[int | None]:
         """The growth a second, from each sample to the next."""
         return [
             None if old is None or new is None or new < old or then <= at else round((new - old) * 1000 / (then - at))
@@ -45,7 +45,7 @@ class Series:
 
     def latest_rate(self) -> int | None:
         """The newest rate."""
-        return next(reversed(self.rates()), None)
+        return next(reversed(self.rates_per_second()), None)
 
     def recent_values(self, span_ms: int) -> list[int | None]:
         """The values that cover the last ``span_ms``; none if the series is younger."""
@@ -97,7 +97,7 @@ class Top:
         findings += msgspec.convert(attention["rows"], list[Finding]) if attention else ()
         lines = [
             _format_headline(overview, groups["total"], total > 0),
-            *fault_lines(tree.faults),
+            *format_fault_lines(tree.faults),
             Text(),
             *align_columns(heads, nodes),
         ]
@@ -107,7 +107,7 @@ class Top:
             Section(("GROUP", ">MEMBERS", ">LAG", ">AGE", "STATE", ""), lagging, groups["total"]),
             *([self._queues_section(queues)] if queues else []),
             *([self._mirrors_section(mirrors)] if mirrors else []),
-            _jobs_section(jobs),
+            _programs_section(jobs),
             _unhealthy_actors_section(tree),
         ]
 
@@ -131,9 +131,9 @@ class Top:
             for key in ("records_in", "bytes_in", "bytes_out")
         )
         numbers = map(_number_cell, (row["leads"], row["connections"], records))
-        sizes = (text_cell(format_size(figure) or "-") for figure in (*traffic, tree.memory))
+        sizes = (escaped_text_cell(format_size(figure) or "-") for figure in (*traffic, tree.memory))
         return [
-            text_cell(row["node"]),
+            escaped_text_cell(row["node"]),
             state_cell(tree.state),
             *numbers,
             *sizes,
@@ -145,11 +145,11 @@ class Top:
         found.sort(key=lambda row: (row[0]["problem"] != "offline", row[0]["internal"], -(row[1].latest_rate() or 0)))
         rows = [
             [
-                text_cell(row["name"]),
-                text_cell(format_size(row["size"]) or "-"),
+                escaped_text_cell(row["name"]),
+                escaped_text_cell(format_size(row["size"]) or "-"),
                 _number_cell(series.latest_rate()),
-                _sparkline(series.rates()),
-                text_cell(row["problem"].replace("_", "-"), "red"),
+                _format_sparkline(series.rates_per_second()),
+                escaped_text_cell(row["problem"].replace("_", "-"), "red"),
             ]
             for row, series in found[:ROWS_MAX]
         ]
@@ -162,16 +162,18 @@ class Top:
             row.get("lag_ms"),
         )
         standstill_ms = row.get("standstill_ms", 0)
-        remark = text_cell(format_state(state, standstill_ms), "bold red" if standstill_ms else _STYLES.get(state, ""))
+        remark = escaped_text_cell(
+            format_state(state, standstill_ms), "bold red" if standstill_ms else _STYLES.get(state, "")
+        )
         if deleted := row.get("deleted_unread"):
-            remark += text_cell(f", {deleted:,} deleted unread", "red")
+            remark += escaped_text_cell(f", {deleted:,} deleted unread", "red")
         return [
-            text_cell(row["name"]),
+            escaped_text_cell(row["name"]),
             _number_cell(row["members"]),
             _number_cell(row["lag"]),
-            text_cell(format_age(age_ms)) if age_ms else text_cell("-", "dim"),
+            escaped_text_cell(format_age(age_ms)) if age_ms else escaped_text_cell("-", "dim"),
             remark,
-            _sparkline([sample for _, sample in lag.samples]),
+            _format_sparkline([sample for _, sample in lag.samples]),
         ]
 
     def _queues_section(self, queues: Answer) -> Section:
@@ -180,14 +182,19 @@ class Top:
             waiting, held = (
                 self._record_sample(row["name"], row, key, queues["at_ms"]) for key in ("waiting", "archiving")
             )
-            remark = text_cell(
+            remark = escaped_text_cell(
                 "no workers" if (row["waiting"] or row["delayed"]) and not row["members"] else "", "yellow"
             )
             if (letters := held.recent_values(HELD_MS)) and all(letters):
-                remark = text_cell("dead letters held", "bold red")
+                remark = escaped_text_cell("dead letters held", "bold red")
             numbers = (_number_cell(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
             rows.append(
-                [text_cell(row["name"]), *numbers, _sparkline([sample for _, sample in waiting.samples]), remark]
+                [
+                    escaped_text_cell(row["name"]),
+                    *numbers,
+                    _format_sparkline([sample for _, sample in waiting.samples]),
+                    remark,
+                ]
             )
         return Section(("QUEUE", ">WORKERS", ">WAITING", ">LOCKED", ">DELAYED", ">DEAD", "", ""), rows, queues["total"])
 
@@ -197,15 +204,15 @@ class Top:
             if row["state"] == PROMOTED:
                 continue
             lag, states = self._record_sample(("mirror", row["name"]), row, "lag", mirrors["at_ms"]), row["states"]
-            remark = text_cell("paused" if row["state"] == PAUSED else "", "yellow")
+            remark = escaped_text_cell("paused" if row["state"] == PAUSED else "", "yellow")
             if row["problem"]:
                 stopped = f"{states['stopped']} stopped; " if states["stopped"] else ""
-                remark = text_cell(stopped + row["problem"], "red")
+                remark = escaped_text_cell(stopped + row["problem"], "red")
             copying, chart = (
-                text_cell(f"{states[COPYING]}/{row['partitions']}"),
-                _sparkline([value for _, value in lag.samples]),
+                escaped_text_cell(f"{states[COPYING]}/{row['partitions']}"),
+                _format_sparkline([value for _, value in lag.samples]),
             )
-            rows.append([text_cell(row["name"]), copying, _number_cell(row["lag"]), chart, remark])
+            rows.append([escaped_text_cell(row["name"]), copying, _number_cell(row["lag"]), chart, remark])
         return Section(("MIRROR", ">COPYING", ">LAG", "", ""), rows, len(rows))
 
 
@@ -246,15 +253,15 @@ def _format_headline(overview: Answer, groups: int, has_findings: bool) -> Text:
     )
 
 
-def _jobs_section(jobs: Sequence[Job]) -> Section:
+def _programs_section(jobs: Sequence[Job]) -> Section:
     rows = [
         [
-            text_cell(job.name),
-            text_cell(f"{job.running}/{job.wanted}"),
+            escaped_text_cell(job.name),
+            escaped_text_cell(f"{job.running}/{job.wanted}"),
             _number_cell(job.restarts),
             *map(_number_cell, _main_job_metrics(job.figures)),
             state_cell(job.state),
-            text_cell(job.problem, "red"),
+            escaped_text_cell(job.problem, "red"),
         ]
         for job in jobs
     ]
@@ -274,11 +281,11 @@ def _unhealthy_actors_section(tree: Tree) -> Section:
     )
     rows = [
         [
-            text_cell(actor.id),
-            text_cell(actor.node),
+            escaped_text_cell(actor.id),
+            escaped_text_cell(actor.node),
             _number_cell(actor.restarts),
             state_cell(actor.state),
-            text_cell(format_actor_problems(actor), "red"),
+            escaped_text_cell(format_actor_problems(actor), "red"),
         ]
         for actor in found
     ]
@@ -286,10 +293,10 @@ def _unhealthy_actors_section(tree: Tree) -> Section:
 
 
 def _number_cell(value: int | None) -> Text:
-    return text_cell("-" if value is None else f"{value:,}", "" if value else "dim")
+    return escaped_text_cell("-" if value is None else f"{value:,}", "" if value else "dim")
 
 
-def _sparkline(values: Sequence[int | None]) -> Text:
+def _format_sparkline(values: Sequence[int | None]) -> Text:
     most = max((value or 0 for value in values[-CHART:]), default=0) or 1
     bars = (" " if value is None else BARS[math.ceil(value / most * (len(BARS) - 1))] for value in values[-CHART:])
     return Text("".join(bars).ljust(CHART), "cyan")

@@ -29,7 +29,7 @@ def trace(actor: str, lines: int | None, match: str, output: str, bootstrap: str
     A gateway also shows its clients' requests. A trace shows up to 500 messages a second, and counts the others.
     """
     cluster = AnyNode(bootstrap, timeout_s)
-    first = cluster.get(PATH, Lines, target=actor)
+    first = cluster.get_json(PATH, Lines, target=actor)
     print_err(f"tracing {first.target}; Ctrl-C ends")
     traced = follow_lines(cluster, PATH, actor, first)
     for line in islice((line for line in traced if match in f"{line.peer} {line.text}" or line.kind == "note"), lines):

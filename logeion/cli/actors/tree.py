@@ -34,16 +34,16 @@ def tree(
 
     WAITING counts the messages that an actor has not answered yet. If actors are left out, those with problems stay.
     """
-    from logeion.cli.actors.tree_lines import tree_lines
+    from logeion.cli.actors.tree_lines import format_tree_lines
     from logeion.cli.kit import screen
 
     cluster = AnyNode(bootstrap, timeout_s)
     limit = ACTORS_MAX if everything or output == "json" or not stdout_is_terminal() else SHOWN
 
     def fetch_tree_and_jobs() -> tuple[Tree, list[Job]]:
-        found = cluster.get("/api/tree", Tree, match=match, limit=limit)
+        found = cluster.get_json("/api/tree", Tree, match=match, limit=limit)
         nodes = [_filter_actors(node, match, problems) for node in found.nodes]
-        jobs = [job for job in fetch_jobs(cluster, match) if job.problem or job.restarts or not problems]
+        jobs = [job for job in fetch_programs(cluster, match) if job.problem or job.restarts or not problems]
         if not (watch or problems or jobs or any(node.actors or node.error for node in nodes)):
             raise CliError(f"no actor has {match!r} in its id", "`logeion tree` shows all actors", NOT_FOUND)
         return replace(found, nodes=nodes), jobs
@@ -54,22 +54,22 @@ def tree(
 
     def fetch_screen() -> screen.Picture:
         found, jobs = fetch_tree_and_jobs()
-        return partial(tree_lines, found, jobs=jobs)
+        return partial(format_tree_lines, found, jobs=jobs)
 
     if output == "json" and watch:
-        screen.repeat(print_tree_json, WATCH_S)
+        screen.repeat_at_interval(print_tree_json, WATCH_S)
     elif output == "json":
         print_tree_json()
     elif watch:
-        screen.watch(f"tree {match}", fetch_screen, WATCH_S)
+        screen.show_refreshing_screen(f"tree {match}", fetch_screen, WATCH_S)
     else:
-        screen.print_once(fetch_screen())
+        screen.print_screen_once(fetch_screen())
 
 
-def fetch_jobs(cluster: AnyNode, match: str = "") -> list[Job]:
+def fetch_programs(cluster: AnyNode, match: str = "") -> list[Job]:
     """The programs that have reported lately. A node of an earlier release knows of none."""
     try:
-        found = cluster.get("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
+        found = cluster.get_json("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
     except CliError as error:
         if error.exit_code != NOT_FOUND:
             raise

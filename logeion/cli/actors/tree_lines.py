@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from rich.text import Text
 
 from logeion.cli.kit.common import format_count, format_size
-from logeion.cli.kit.screen import align_columns, text_cell
+from logeion.cli.kit.screen import align_columns, escaped_text_cell
 from logeion.cli.kit.units import format_duration
 from logeion.console.jobs import Job, RunnerStatus
 from logeion.console.steering import ActorDetail, Fault, NodeTree, Tree
@@ -26,7 +26,7 @@ _Row = tuple[list[Text], str, str]
 
 def state_cell(state: str) -> Text:
     """The state of an actor or a node, in its colour."""
-    return text_cell(state, _COLOURS.get(state, "bold red"))
+    return escaped_text_cell(state, _COLOURS.get(state, "bold red"))
 
 
 def format_last_error(actor: ActorDetail) -> str:
@@ -41,37 +41,40 @@ def format_actor_problems(actor: ActorDetail) -> str:
     return "; ".join(filter(None, (actor.cause, format_last_error(actor))))
 
 
-def fault_lines(faults: Sequence[Fault]) -> list[Text]:
+def format_fault_lines(faults: Sequence[Fault]) -> list[Text]:
     """A line for each fault in force."""
     left = (format_duration(fault.at_ms / 1000 + fault.seconds - time.time()) for fault in faults)
     return [
-        text_cell(f"on purpose: {fault.text} ({rest} left)", "yellow") for fault, rest in zip(faults, left, strict=True)
+        escaped_text_cell(f"on purpose: {fault.text} ({rest} left)", "yellow")
+        for fault, rest in zip(faults, left, strict=True)
     ]
 
 
-def tree_lines(tree: Tree, width: int, height: int, jobs: Sequence[Job] = ()) -> list[Text]:
+def format_tree_lines(tree: Tree, width: int, height: int, jobs: Sequence[Job] = ()) -> list[Text]:
     """The tree. An error stands behind its row, or below the row if the terminal is too narrow."""
     rows = [row for node in tree.nodes for row in _node_rows(node)]
     rows += [row for job in jobs for runner in job.runners for row in _runner_rows(job.name, runner)]
     head, *body = align_columns(HEADS, [cells for cells, _, _ in rows], max(NAME_MIN, width - FIGURES))
     used = head.cell_len + 2
-    lines = [*fault_lines(tree.faults), head + Text("  LAST ERROR" if width - used >= 20 else "", "bold")]
+    lines = [*format_fault_lines(tree.faults), head + Text("  LAST ERROR" if width - used >= 20 else "", "bold")]
     for line, (_, guides, error) in zip(body, rows, strict=True):
-        said = text_cell(error, "red")
+        said = escaped_text_cell(error, "red")
         if error and said.cell_len <= width - used:
             lines.append(line + " " * (used - line.cell_len) + said)
             continue
         parts = textwrap.wrap(said.plain, max(NAME_MIN, width - len(guides) - 2))
         lines += [line, *(Text.assemble((guides, "dim"), "  ", (part, "red")) for part in parts)]
     if omitted := sum(node.omitted for node in tree.nodes):
-        lines.append(text_cell(f"and {format_count(omitted, 'more actor')}: name a part of an id, or add --all", "dim"))
+        lines.append(
+            escaped_text_cell(f"and {format_count(omitted, 'more actor')}: name a part of an id, or add --all", "dim")
+        )
     return lines
 
 
 def _node_rows(node: NodeTree) -> Iterator[_Row]:
-    name = text_cell(f"node {node.node}", "bold")
+    name = escaped_text_cell(f"node {node.node}", "bold")
     yield (
-        [name, state_cell(node.state), Text(), Text(), Text(), text_cell(format_size(node.memory), "bold")],
+        [name, state_cell(node.state), Text(), Text(), Text(), escaped_text_cell(format_size(node.memory), "bold")],
         "",
         node.error,
     )
@@ -86,12 +89,12 @@ def _node_rows(node: NodeTree) -> Iterator[_Row]:
 
 def _runner_rows(name: str, runner: RunnerStatus) -> Iterator[_Row]:
     blank = [Text(), Text()]
-    title = text_cell(f"program {name} on {runner.host}", "bold")
+    title = escaped_text_cell(f"program {name} on {runner.host}", "bold")
     yield [title, state_cell(runner.state), *blank, *blank], "", runner.problem
     for instance in runner.instances if runner.state != "lost" else ():
         branch, below = ("└ ", "  ") if instance is runner.instances[-1] else ("├ ", "│ ")
-        first = Text.assemble((branch, "dim"), text_cell(f"{name}.{runner.host}.{instance.number}"))
-        restarts = text_cell(instance.restarts, "bold yellow" if instance.restarts else "dim")
+        first = Text.assemble((branch, "dim"), escaped_text_cell(f"{name}.{runner.host}.{instance.number}"))
+        restarts = escaped_text_cell(instance.restarts, "bold yellow" if instance.restarts else "dim")
         yield [first, state_cell(instance.state), Text(), restarts, *blank], below, instance.last_error
 
 
@@ -99,12 +102,12 @@ def _actor_rows(children: Mapping[str | None, list[ActorDetail]], parent: str | 
     for actor in children.get(parent, ()):
         branch, below = ("└ ", "  ") if actor is children[parent][-1] else ("├ ", "│ ")
         cells = [
-            Text.assemble((guides + branch, "dim"), text_cell(actor.id)),
+            Text.assemble((guides + branch, "dim"), escaped_text_cell(actor.id)),
             state_cell(actor.state),
-            text_cell(actor.epoch),
-            text_cell(actor.restarts, "bold yellow" if actor.restarts else "dim"),
-            text_cell(actor.waiting, "" if actor.waiting else "dim"),
-            text_cell(format_size(actor.memory)),
+            escaped_text_cell(actor.epoch),
+            escaped_text_cell(actor.restarts, "bold yellow" if actor.restarts else "dim"),
+            escaped_text_cell(actor.waiting, "" if actor.waiting else "dim"),
+            escaped_text_cell(format_size(actor.memory)),
         ]
         yield cells, guides + below + ("│" if actor.id in children else ""), format_actor_problems(actor)
         yield from _actor_rows(children, actor.id, guides + below)

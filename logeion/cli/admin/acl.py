@@ -11,13 +11,13 @@ from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
     F,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     output_option,
     print_json,
     print_table,
-    run_admin,
+    run_with_admin_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -131,7 +131,7 @@ def _create_and_print_acls(user: str, operations: list[str], options: dict[str, 
             print_err(f"warning: {warning}")
         return acls
 
-    _print_acls(run_admin(options["bootstrap"], options["timeout_s"], send_create_acls), options["output"])
+    _print_acls(run_with_admin_client(options["bootstrap"], options["timeout_s"], send_create_acls), options["output"])
 
 
 @acl.command(epilog=f"Operations: {', '.join(_CHOICES)}.")
@@ -176,7 +176,7 @@ def _find_matching_acls(
             )
         return sorted(acl for acl in found if not operations or acl.operation.replace("_", "-") in operations)
 
-    return run_admin(options["bootstrap"], options["timeout_s"], fetch_acls)
+    return run_with_admin_client(options["bootstrap"], options["timeout_s"], fetch_acls)
 
 
 def _acl_filter_options(command: F) -> F:
@@ -208,6 +208,6 @@ def delete(user: str | None, operations: list[str], yes: bool, **options: Any) -
     if not found:
         raise CliError("there is no such ACL", f"`{format_cli_command('acl ls')}` lists the ACLs", NOT_FOUND)
     _print_acls(found, options["output"])
-    confirm(f"Delete {format_count(len(found), 'ACL')}?", yes, unattended=True)
-    deleted = run_admin(options["bootstrap"], options["timeout_s"], lambda admin: admin.delete_acls(found))
+    confirm_or_abort(f"Delete {format_count(len(found), 'ACL')}?", yes, unattended=True)
+    deleted = run_with_admin_client(options["bootstrap"], options["timeout_s"], lambda admin: admin.delete_acls(found))
     print_err(f"deleted {format_count(len(deleted), 'ACL')}")

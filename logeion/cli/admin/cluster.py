@@ -15,13 +15,13 @@ from logeion.cli.kit.common import (
     TIMEOUT,
     UNHEALTHY,
     CliError,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_with_cluster_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -112,7 +112,7 @@ def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> 
             await Admin(cluster).acknowledge_losses(subjects[at : at + 100])
         return found
 
-    found = run_client(bootstrap, timeout_s, fetch_and_ack_losses)
+    found = run_with_cluster_client(bootstrap, timeout_s, fetch_and_ack_losses)
     if output == "json":
         print_json({"losses": found, "acknowledged": acknowledge})
         return
@@ -132,7 +132,7 @@ def _wait_until_healthy(wait_s: float | None, older_than_s: float, bootstrap: st
         left = until - time.monotonic()
         try:
             limit_s = timeout_s if wait_s is None else min(timeout_s, max(left, 1.0))
-            found = run_client(bootstrap, limit_s, lambda cluster: check_health(cluster, older_than_s))
+            found = run_with_cluster_client(bootstrap, limit_s, lambda cluster: check_health(cluster, older_than_s))
             if found.healthy or left <= 0:
                 return found
             trouble = found.problems[0]
@@ -203,7 +203,7 @@ def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
 
     A silent node has not reported whether it is drained.
     """
-    rows = run_client(bootstrap, timeout_s, _node_rows)
+    rows = run_with_cluster_client(bootstrap, timeout_s, _fetch_node_rows)
     if output == "json":
         print_json(rows)
         return
@@ -211,7 +211,7 @@ def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
     print_table(columns, [[row[column] for column in columns] for row in rows])
 
 
-async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
+async def _fetch_node_rows(cluster: Cluster) -> list[dict[str, Any]]:
     from logeion.cli.lifecycle.survey import fetch_cordon_states
     from logeion.client.admin.operations import Operations
 
@@ -267,7 +267,7 @@ def describe(output: str, bootstrap: str, timeout_s: float) -> None:
         operations = Operations(cluster)
         return await check_health(cluster), await _fetch_quorum(operations), await operations.describe_features()
 
-    found, quorum, features = run_client(bootstrap, timeout_s, fetch_cluster_details)
+    found, quorum, features = run_with_cluster_client(bootstrap, timeout_s, fetch_cluster_details)
     levels = {feature.name: feature.level for feature in features}
     if output == "json":
         voters = None if quorum is None else [voter.node for voter in quorum.voters]
@@ -302,7 +302,7 @@ def elect(partitions: tuple[str, ...], unclean: bool, yes: bool, output: str, bo
     if unclean and not partitions:
         raise click.UsageError("--unclean needs the names of the partitions: TOPIC or TOPIC:PARTITION")
     if unclean:
-        confirm(
+        confirm_or_abort(
             f"Elect any live replica as leader of {', '.join(partitions)}? Acknowledged records may be lost.",
             yes,
             unattended=False,
@@ -315,7 +315,7 @@ def elect(partitions: tuple[str, ...], unclean: bool, yes: bool, output: str, bo
         wanted = await resolve_partitions(cluster, partitions) if partitions else None
         return await Operations(cluster).elect_leaders(wanted, unclean=unclean)
 
-    results = run_client(bootstrap, timeout_s, elect_leaders)
+    results = run_with_cluster_client(bootstrap, timeout_s, elect_leaders)
     print_partition_results(
         {where: error for where, error in results.items() if not _is_election_not_needed(error)}, "elected", output
     )
@@ -345,10 +345,10 @@ def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None
         from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
-        await operations.unregister(node)
+        await operations.unregister_broker(node)
         return [partition for partition in await operations.describe_partitions() if node in partition.replicas]
 
-    left = run_client(bootstrap, timeout_s, unregister_node)
+    left = run_with_cluster_client(bootstrap, timeout_s, unregister_node)
     if output == "json":
         print_json({"unregistered": node, "partitions": [_partition_to_dict(partition) for partition in left]})
         return
@@ -384,7 +384,7 @@ def voters(added: int | None, removed: int | None, output: str, bootstrap: str, 
             await operations.remove_voter(removed)
         return await cluster.retrying(operations.describe_quorum, what="the metadata quorum")
 
-    quorum = run_client(bootstrap, timeout_s, alter_and_fetch_voters)
+    quorum = run_with_cluster_client(bootstrap, timeout_s, alter_and_fetch_voters)
     rows = [
         {
             "node": member.node,
@@ -428,7 +428,7 @@ def features(levels: tuple[str, ...], downgrade: bool, output: str, bootstrap: s
             await operations.set_features(wanted, downgrade=downgrade)
         return await operations.describe_features()
 
-    found = run_client(bootstrap, timeout_s, alter_and_fetch_features)
+    found = run_with_cluster_client(bootstrap, timeout_s, alter_and_fetch_features)
     if output == "json":
         print_json([{"name": o.name, "lowest": o.lowest, "highest": o.highest, "level": o.level} for o in found])
     else:

@@ -7,7 +7,14 @@ from typing import TYPE_CHECKING
 import click
 
 from logeion.cli.admin.settings import check_unset_keys, parse_setting_changes, print_settings, settings_options
-from logeion.cli.kit.common import NOT_FOUND, CliError, as_cli_error, connection_options, output_option, run_client
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    as_cli_error,
+    connection_options,
+    output_option,
+    run_with_cluster_client,
+)
 from logeion.cli.kit.hints import format_cli_command
 
 if TYPE_CHECKING:
@@ -72,7 +79,7 @@ def config(
 
         return await retry_if_broker_leaves(cluster, lambda: alter_and_fetch_configs(cluster))
 
-    print_settings(run_client(bootstrap, timeout_s, run_on_live_node), output)
+    print_settings(run_with_cluster_client(bootstrap, timeout_s, run_on_live_node), output)
 
 
 def _cluster_wide_settings(own: list[ConfigValue], shared: list[ConfigValue], node: int) -> list[ConfigValue]:

@@ -9,13 +9,13 @@ import click
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_with_cluster_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -41,20 +41,22 @@ def delete_offsets(
 
     The group may have members, but none that subscribes to these topics.
     """
-    offsets = run_client(bootstrap, timeout_s, lambda cluster: _find_offsets(cluster, name, topics))
+    offsets = run_with_cluster_client(
+        bootstrap, timeout_s, lambda cluster: _fetch_committed_offsets(cluster, name, topics)
+    )
     rows = [(*where, offset) for where, offset in offsets.items()]
     if output != "json":
         print_table(COLUMNS, rows)
     what = f"{format_count(len(rows), 'committed offset')} of group {name!r}"
-    confirm(f"Delete {what}?", yes, unattended=False)
-    run_client(bootstrap, timeout_s, lambda cluster: _delete_offsets(cluster, name, list(offsets)))
+    confirm_or_abort(f"Delete {what}?", yes, unattended=False)
+    run_with_cluster_client(bootstrap, timeout_s, lambda cluster: _delete_offsets(cluster, name, list(offsets)))
     if output == "json":
         print_json({"group": name, "partitions": [dict(zip(COLUMNS, row, strict=True)) for row in rows]})
     else:
         print_out(f"deleted {what}")
 
 
-async def _find_offsets(cluster: Cluster, name: str, topics: tuple[str, ...]) -> dict[TopicPartition, int]:
+async def _fetch_committed_offsets(cluster: Cluster, name: str, topics: tuple[str, ...]) -> dict[TopicPartition, int]:
     from logeion.cli.admin.lag import describe_group
     from logeion.cli.kit.names import resolve_partitions
     from logeion.client.admin.groups import Groups

@@ -12,21 +12,21 @@ import click
 
 from logeion.cli.admin.delete_offsets import delete_offsets
 from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
-from logeion.cli.admin.targets import parse_time_option, preview_option, target_options
+from logeion.cli.admin.targets import parse_time_option, reset_target_options, yes_or_preview_option
 from logeion.cli.kit.common import (
     CliError,
-    confirm,
+    confirm_or_abort,
     connection_options,
-    delete_each,
+    delete_each_and_report,
     format_count,
     output_option,
     print_json,
     print_table,
     print_target_cluster,
-    run_client,
+    run_with_cluster_client,
     yes_option,
 )
-from logeion.cli.kit.hints import cluster_options, format_cli_command
+from logeion.cli.kit.hints import format_cli_command, given_connection_flags
 from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     async def list_groups(cluster: Cluster) -> list[GroupListing]:
         return await Groups(cluster).groups()
 
-    groups = run_client(bootstrap, timeout_s, list_groups)
+    groups = run_with_cluster_client(bootstrap, timeout_s, list_groups)
     if output == "json":
         print_json(
             [
@@ -100,16 +100,16 @@ def _progress_fields(verdict: Verdict | Totals) -> dict[str, object]:
     return {name: getattr(verdict, name) for name in ("progress", "lag_ms", "standstill_ms", "deleted_unread")}
 
 
-def _print_progress(columns: list[str], lines: Sequence[tuple[Sequence[object], Verdict | Totals]]) -> None:
+def _print_progress_table(columns: list[str], lines: Sequence[tuple[Sequence[object], Verdict | Totals]]) -> None:
     """Prints a table whose lines end with their verdicts."""
     from logeion.console.progress import format_age, format_state
 
-    def format_cells(verdict: Verdict | Totals) -> tuple[str | None, str]:
+    def format_age_and_state(verdict: Verdict | Totals) -> tuple[str | None, str]:
         deleted = f", {verdict.deleted_unread} deleted unread" if verdict.deleted_unread else ""
         age = format_age(verdict.lag_ms) if verdict.lag_ms else None
         return age, format_state(verdict.progress, verdict.standstill_ms) + deleted
 
-    print_table([*columns, "age", "state"], [(*cells, *format_cells(verdict)) for cells, verdict in lines])
+    print_table([*columns, "age", "state"], [(*cells, *format_age_and_state(verdict)) for cells, verdict in lines])
 
 
 @group.command()
@@ -123,14 +123,14 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """
     import msgspec
 
-    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, assess_partition_progress
+    from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
     from logeion.console.attention import find_group_problems
 
-    info, rows = run_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
+    info, rows = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
     node = NodeHistory(bootstrap, timeout_s)
     known = node.fetch_group_progress((name,)).get(name)
-    rows = add_failed_rows(rows, known)
+    rows = with_failed_partition_rows(rows, known)
     judged = assess_partition_progress(info, rows, known)
     findings = list(find_group_problems(name, judged.partitions, judged.absent_ms, described=True))
     rebalances = node.fetch_rebalances(name)
@@ -148,12 +148,12 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         from logeion.cli.kit.findings import format_findings
 
         print_out("")
-        screen.print_once(partial(format_findings, findings, len(findings), cluster_options()))
+        screen.print_screen_once(partial(format_findings, findings, len(findings), given_connection_flags()))
     columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
     if stdout_is_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
         columns.remove("member")
     cells = [[getattr(row, column) for column in columns] for row in rows]
-    _print_progress(columns, list(zip(cells, judged.partitions, strict=True)))
+    _print_progress_table(columns, list(zip(cells, judged.partitions, strict=True)))
     if rebalances:
         print_out("")
         print_out("LATEST REBALANCES")
@@ -173,7 +173,7 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
     Markers and aborted records count, unless they are at the end of a partition. AGE is that of the oldest unread
     record, and STATE that of the worst partition. Ages and standstills need the admin HTTP.
     """
-    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, assess_partition_progress
+    from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
     from logeion.cli.admin.lag import fetch_all_groups_lag
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
     from logeion.console.progress import sum_progress
@@ -184,7 +184,7 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
     node = None
     while True:
         began = time.monotonic()
-        groups = run_client(bootstrap, timeout_s, fetch_lag)
+        groups = run_with_cluster_client(bootstrap, timeout_s, fetch_lag)
         if node is None or node.has_failed:
             node = NodeHistory(bootstrap, timeout_s)
         known = node.fetch_group_progress(names)
@@ -192,7 +192,9 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
         for info, rows in groups:
             topics: dict[str, list[Verdict]] = {}
             history = known.get(info.group)
-            for verdict in assess_partition_progress(info, add_failed_rows(rows, history), history).partitions:
+            for verdict in assess_partition_progress(
+                info, with_failed_partition_rows(rows, history), history
+            ).partitions:
                 if verdict.end is not None:
                     topics.setdefault(verdict.topic, []).append(verdict)
             for topic, some in topics.items():
@@ -205,7 +207,7 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
             print_json([dict(zip(keys, cells, strict=True)) | _progress_fields(totals) for cells, totals in lines])
         else:
             shown = [((*cells[:3], totals.lag), totals) for cells, totals in lines]
-            _print_progress(["group", "topic", "partitions", "lag"], shown)
+            _print_progress_table(["group", "topic", "partitions", "lag"], shown)
         if not watch:
             return
         time.sleep(max(0.0, began + WATCH_S - time.monotonic()))
@@ -223,7 +225,7 @@ def members(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 
         return await describe_group(cluster, name)
 
-    info = run_client(bootstrap, timeout_s, fetch_group)
+    info = run_with_cluster_client(bootstrap, timeout_s, fetch_group)
     if output == "json":
         print_json(
             [
@@ -254,13 +256,13 @@ def _format_partitions(partitions: list[TopicPartition]) -> str:
 
 @group.command()
 @click.argument("name")
-@target_options
+@reset_target_options
 @click.option("--shift-by", type=int, metavar="N", help="Forward by N records, or back if N is negative.")
 @click.option(
     "--committed", "read_committed", is_flag=True,
     help="For a read_committed group: count no aborted records, and stop before open transactions.",
 )  # fmt: skip
-@preview_option
+@yes_or_preview_option
 @output_option
 @connection_options
 def reset(
@@ -309,7 +311,7 @@ def reset(
             await groups.commit_group_offsets(name, {where: new for where, _, new in moved})
         return [(where.topic, where.partition, before, new) for where, before, new in moved]
 
-    moved = run_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, yes))
+    moved = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, yes))
     if output == "json":
         keys = ("topic", "partition", "committed", "new")
         print_json({"group": name, "done": yes, "partitions": [dict(zip(keys, row, strict=True)) for row in moved]})
@@ -319,7 +321,7 @@ def reset(
         print_err(f"group {name!r} has no committed positions; name topics with -t")
     elif not yes:
         if stdin_is_terminal() and stdout_is_terminal() and click.confirm("Move these positions?"):
-            run_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, True))
+            run_with_cluster_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, True))
             return
         print_err("nothing was changed; add --yes to move the positions")
 
@@ -356,7 +358,7 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of group NAME. They count for members with group.protocol=consumer."""
-    found = run_client(bootstrap, timeout_s, make_group_config_action("group", name, changes, unset))
+    found = run_with_cluster_client(bootstrap, timeout_s, make_group_config_action("group", name, changes, unset))
     print_settings([setting for setting in found if setting.name.startswith("consumer.")], output)
 
 
@@ -367,9 +369,9 @@ def config(
 @connection_options
 def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Delete groups without members and their positions. Asks first on a terminal."""
-    confirm(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
+    confirm_or_abort(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
 
-    async def delete_one(cluster: Cluster, name: str) -> None:
+    async def delete_group(cluster: Cluster, name: str) -> None:
         from logeion.cli.kit.names import group_not_found_error
         from logeion.client.admin.groups import Groups
         from logeion.errors import GroupIdNotFoundError
@@ -379,7 +381,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
         except GroupIdNotFoundError:
             raise await group_not_found_error(cluster, name) from None
 
-    delete_each(names, delete_one, output, bootstrap, timeout_s)
+    delete_each_and_report(names, delete_group, output, bootstrap, timeout_s)
 
 
 group.add_command(delete_offsets)

@@ -10,13 +10,13 @@ from urllib.parse import urlencode
 import msgspec
 
 from logeion.cli.admin.lag import Row
-from logeion.cli.kit.admin_http import AdminNode, find_nodes
+from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
 from logeion.console.progress import NO_HISTORY, GroupVerdicts, Member, assess_progress
 from logeion.console.shapes import Event
-from logeion.wire.receipts import is_receipt
+from logeion.wire.receipts import is_receipt_group
 
 T = TypeVar("T")
 
@@ -41,8 +41,8 @@ class NodeHistory:
         self.has_failed: bool = False
         """Whether a node that was reachable has not answered."""
         with suppress(CliError):
-            nodes = find_nodes(bootstrap, min(timeout_s, ANSWER_S), patience_s=OTHERS_S)
-            self._node = _find_reachable(nodes)
+            nodes = discover_admin_nodes(bootstrap, min(timeout_s, ANSWER_S), patience_s=OTHERS_S)
+            self._node = _find_reachable_node(nodes)
 
     def _get_json(self, path: str, shape: type[T], **query: object) -> T | None:
         if self._node is not None:
@@ -64,7 +64,7 @@ class NodeHistory:
         return answer.events if answer else []
 
 
-def _find_reachable(nodes: list[AdminNode]) -> AdminNode | None:
+def _find_reachable_node(nodes: list[AdminNode]) -> AdminNode | None:
     deadline = time.monotonic() + 2 * CONNECT_S
     for node in nodes:
         with suppress(CliError):
@@ -75,7 +75,7 @@ def _find_reachable(nodes: list[AdminNode]) -> AdminNode | None:
     return None
 
 
-def add_failed_rows(rows: list[Row], known: GroupVerdicts | None) -> list[Row]:
+def with_failed_partition_rows(rows: list[Row], known: GroupVerdicts | None) -> list[Row]:
     """Also the partitions whose members failed before their first commit. Only the node knows those."""
     listed = {(row.topic, row.partition) for row in rows}
     failed = []
@@ -95,16 +95,16 @@ def assess_partition_progress(info: GroupInfo, rows: list[Row], known: GroupVerd
         nodes = earlier.get((row.topic, row.partition))
         history = nodes.history if nodes else NO_HISTORY
         if nodes and nodes.committed != row.committed:
-            history = history.without_standstill()
+            history = history.with_stall_counters_reset()
         member = None if row.member is None else Member(row.member, row.client or "", (row.host or "").lstrip("/"))
         verdict = assess_progress(
-            row.topic, row.partition, row.committed, row.bounds, member, history, unassigned=unassigned
+            row.topic, row.partition, row.committed, row.log_bounds, member, history, unassigned=unassigned
         )
         if nodes and verdict.lag:
             verdict.lag_ms, verdict.transaction = nodes.lag_ms, nodes.transaction
         elif known is None and verdict.progress == "working":
             verdict.progress = "unknown"  # one look cannot tell work from a standstill
-        if is_receipt(info.group):
+        if is_receipt_group(info.group):
             verdict.progress, verdict.lag_ms, verdict.deleted_unread = "caught_up", 0, 0
         verdicts.append(verdict)
     return GroupVerdicts(info.group, verdicts, known.absent_ms if known else 0)

@@ -45,14 +45,14 @@ class Row(NamedTuple):
     trailing: int = 0
 
     @property
-    def bounds(self) -> Bounds | None:
+    def log_bounds(self) -> Bounds | None:
         """The ends of the partition, if they are known."""
         return None if self.end is None else Bounds(self.start or 0, self.end, self.trailing)
 
     @property
     def lag(self) -> int | None:
         """The records from the committed position to the end; without a position, all records of the partition."""
-        return self.bounds.lag(self.committed) if self.bounds else None
+        return self.log_bounds.lag(self.committed) if self.log_bounds else None
 
 
 async def describe_group(cluster: Cluster, name: str) -> GroupInfo:
@@ -115,7 +115,7 @@ async def fetch_lag_rows(infos: Sequence[GroupInfo], cluster: Cluster) -> list[l
     }
     last = await fetch_record_end_offsets(cluster, behind)
 
-    def build_row(where: TopicPartition, committed: int | None, owner: GroupMember | None) -> Row:
+    def build_lag_row(where: TopicPartition, committed: int | None, owner: GroupMember | None) -> Row:
         return Row(
             where.topic,
             where.partition,
@@ -129,7 +129,10 @@ async def fetch_lag_rows(infos: Sequence[GroupInfo], cluster: Cluster) -> list[l
         )
 
     return [
-        [build_row(where, committed.get(where), owned.get(where)) for where in sorted(committed.keys() | owned.keys())]
+        [
+            build_lag_row(where, committed.get(where), owned.get(where))
+            for where in sorted(committed.keys() | owned.keys())
+        ]
         for committed, owned in zip(positions, owners, strict=True)
     ]
 

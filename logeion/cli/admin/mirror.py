@@ -14,7 +14,7 @@ from logeion.cli.kit.common import (
     UNHEALTHY,
     CliError,
     as_cli_error,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     format_size,
@@ -22,8 +22,8 @@ from logeion.cli.kit.common import (
     print_json,
     print_table,
     print_target_cluster,
-    run_admin,
-    run_client,
+    run_with_admin_client,
+    run_with_cluster_client,
     show_errors_raise_last,
     yes_option,
 )
@@ -106,11 +106,11 @@ def create(
             await Admin(cluster).create_mirror(replace(wanted, source_cluster_id=plan.source_cluster_id), secrets)
         return plan
 
-    plan = run_client(bootstrap, timeout_s, plan_and_create_mirror)
+    plan = run_with_cluster_client(bootstrap, timeout_s, plan_and_create_mirror)
     if output == "json":
         print_json(_to_jsonable(plan))
     else:
-        _print_plan(name, plan, dry_run=dry_run)
+        _print_mirror_plan(name, plan, dry_run=dry_run)
     show_errors_raise_last([CliError(obstacle) for obstacle in plan.obstacles])
 
 
@@ -124,7 +124,7 @@ def _parse_source_option(origin: str) -> tuple[Source, Secrets]:
     from logeion.client.admin.mirror_source import source_from_settings
     from logeion.errors import ConfigError
 
-    is_address = ":" in origin and not profiles.path_of(origin).exists()
+    is_address = ":" in origin and not profiles.profile_path(origin).exists()
     try:
         return source_from_settings(
             {"bootstrap_servers": ",".join(origin.replace(",", " ").split())} if is_address else {"profile": origin}
@@ -141,11 +141,11 @@ def _parse_throttle(throttle: str | None) -> int | None:
 
 async def _build_mirror_plan(definition: MirrorDefinition, secrets: Secrets, target: Cluster) -> Plan:
     from logeion.client.admin.mirror_plan import plan_mirror
-    from logeion.client.admin.mirror_source import source_cluster
+    from logeion.client.admin.mirror_source import build_source_cluster
     from logeion.errors import LogeionError
 
     limits = {name: getattr(target, name) for name in ("request_timeout_s", "connect_timeout_s", "deadline_s")}
-    source = source_cluster(definition.source, secrets, client_id=target.client_id, **limits)
+    source = build_source_cluster(definition.source, secrets, client_id=target.client_id, **limits)
     try:
         return await plan_mirror(definition, source, target)
     except LogeionError as error:
@@ -176,7 +176,7 @@ def _source_error_hint(error: Exception, exit_code: int, source: Source) -> str:
     return "check the address in --from, and that the source runs" if is_down else hint
 
 
-def _print_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
+def _print_mirror_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
     if dry_run:
         print_table(
             ["topic", "partitions", "offsets", "settings"],
@@ -224,7 +224,7 @@ def alter(
             await _build_mirror_plan(replace(old, source=source), secrets, cluster)
         await admin.alter_mirror(name, source=source, secrets=secrets, bytes_per_second=rate, follow_start=follow_start)
 
-    run_client(bootstrap, timeout_s, alter_mirror)
+    run_with_cluster_client(bootstrap, timeout_s, alter_mirror)
     print_out(f"changed {name}")
 
 
@@ -238,7 +238,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     """
     from logeion.client.admin.mirrors import describe_all_mirrors
 
-    mirrors = run_admin(bootstrap, timeout_s, describe_all_mirrors)
+    mirrors = run_with_admin_client(bootstrap, timeout_s, describe_all_mirrors)
     rows = [
         (each.definition.name, each.condition, each.definition.source.bootstrap_servers, each.topics)
         for each in mirrors
@@ -258,7 +258,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> int:
 
     The exit code is 10 if the mirror has stopped or fails.
     """
-    found = run_admin(bootstrap, timeout_s, lambda admin: admin.describe_mirror(name))
+    found = run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.describe_mirror(name))
     code = UNHEALTHY if found.problem else 0
     if output == "json":
         print_json(_to_jsonable(found))
@@ -269,11 +269,11 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> int:
     limit += ", following its deletions" if definition.follow_start else ""
     what = (" ".join(definition.topics) or "all topics") + but + (" with ACLs" if definition.acls else "")
     print_out(f"{name} is {found.condition}: {what} from {definition.source.bootstrap_servers}{limit}")
-    _print_progress(found.partitions, found.problems, found.notes)
+    _print_mirror_progress(found.partitions, found.problems, found.notes)
     return code
 
 
-def _print_progress(partitions: list[PartitionStatus], problems: list[str], notes: list[str]) -> None:
+def _print_mirror_progress(partitions: list[PartitionStatus], problems: list[str], notes: list[str]) -> None:
     from logeion.client.admin.mirror_rules import format_first_names
 
     rows, failing = [], dict[str, list[str]]()
@@ -296,7 +296,7 @@ def _print_progress(partitions: list[PartitionStatus], problems: list[str], note
 def pause(name: str, bootstrap: str, timeout_s: float) -> None:
     """Stop copying for now. The topics stay read-only."""
     print_target_cluster()
-    run_admin(bootstrap, timeout_s, lambda admin: admin.pause_mirror(name))
+    run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.pause_mirror(name))
     print_out(f"paused {name}")
 
 
@@ -306,7 +306,7 @@ def pause(name: str, bootstrap: str, timeout_s: float) -> None:
 def resume(name: str, bootstrap: str, timeout_s: float) -> None:
     """Copy again, and check stopped partitions again."""
     print_target_cluster()
-    run_admin(bootstrap, timeout_s, lambda admin: admin.resume_mirror(name))
+    run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.resume_mirror(name))
     print_out(f"resumed {name}")
 
 
@@ -326,12 +326,12 @@ def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, time
     if not force and click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT:
         timeout_s = PROMOTION_S
     risk = ", and give up what is not copied yet" if force else ""
-    confirm(f"End the mirror {name}{risk}?", yes, unattended=True)
-    report = run_admin(bootstrap, timeout_s, lambda admin: admin.promote_mirror(name, force=force))
+    confirm_or_abort(f"End the mirror {name}{risk}?", yes, unattended=True)
+    report = run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.promote_mirror(name, force=force))
     if output == "json":
         print_json(_to_jsonable(report))
         return
-    _print_progress(report.partitions if force else [], report.problems, report.notes)
+    _print_mirror_progress(report.partitions if force else [], report.problems, report.notes)
     if report.aborted:
         print_out("aborted these open transactions, which may be committed in other partitions:")
         print_table(
@@ -354,14 +354,14 @@ def promote(name: str, force: bool, yes: bool, output: str, bootstrap: str, time
 @connection_options
 def delete(name: str, yes: bool, bootstrap: str, timeout_s: float) -> None:
     """Forget a mirror. Its topics stay, and are read-only unless it was promoted."""
-    confirm(f"Delete the mirror {name}?", yes, unattended=True)
+    confirm_or_abort(f"Delete the mirror {name}?", yes, unattended=True)
 
     async def delete_mirror(admin: Admin) -> list[str]:
         topics = [topic for each in await admin.mirrors() if each.definition.name == name for topic in each.topics]
         await admin.delete_mirror(name)
         return topics
 
-    topics = run_admin(bootstrap, timeout_s, delete_mirror)
+    topics = run_with_admin_client(bootstrap, timeout_s, delete_mirror)
     print_out(f"deleted {name}")
     if topics:
         print_err(f"still read-only: {format_count(len(topics), 'topic')}; a new mirror named {name} goes on with them")

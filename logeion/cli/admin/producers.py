@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import click
 
-from logeion.cli.kit.common import connection_options, format_size, output_option, print_json, print_table, run_client
+from logeion.cli.kit.common import (
+    connection_options,
+    format_size,
+    output_option,
+    print_json,
+    print_table,
+    run_with_cluster_client,
+)
 from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out
 from logeion.cli.kit.units import format_duration
 
@@ -24,7 +31,7 @@ def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     from logeion.cli.kit.steering import AnyNode
     from logeion.console.shapes import ProducerList
 
-    run_client(bootstrap, timeout_s, lambda cluster: require_topic(cluster, name))
+    run_with_cluster_client(bootstrap, timeout_s, lambda cluster: require_topic(cluster, name))
     listed = AnyNode(bootstrap, timeout_s).get_from_upgraded_node("/api/topic/producers", ProducerList, name=name)
     rows = [
         [

@@ -28,11 +28,11 @@ def _validate_profile_name(context: click.Context, argument: click.Parameter, na
 
 
 def _complete_profile_name(context: click.Context, argument: click.Parameter, begun: str) -> list[str]:
-    return [name for name in profiles.list_names() if name.startswith(begun)]
+    return [name for name in profiles.list_profile_names() if name.startswith(begun)]
 
 
-def _check_exists(name: str) -> None:
-    if name not in profiles.list_names():
+def _check_profile_exists(name: str) -> None:
+    if name not in profiles.list_profile_names():
         raise CliError(f"there is no profile {name!r}", "`logeion profile ls` lists the profiles", NOT_FOUND)
 
 
@@ -68,9 +68,9 @@ def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ..
     from logeion.client.profile_keys import to_dotted_key
 
     typed = parse_key_values(pairs, "property") | {key: _prompt_for_secret(key) for key in ask}
-    profiles.Profile(name, typed).settings(strict=True)
-    properties = dict(profiles.load(name).properties) if name in profiles.list_names() else {}
-    for layer in (profiles.load(file).properties if file else {}, typed):
+    profiles.Profile(name, typed).client_settings(strict=True)
+    properties = dict(profiles.load_profile(name).properties) if name in profiles.list_profile_names() else {}
+    for layer in (profiles.load_profile(file).properties if file else {}, typed):
         replaced = set(map(to_dotted_key, layer))
         if replaced.intersection(ADDRESS_KEYS):
             replaced.update(ADDRESS_KEYS)
@@ -79,7 +79,7 @@ def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ..
         for key, value in layer.items():
             is_path = PATH.search(key) and value not in ("", "probe")
             properties[key] = os.path.abspath(expand_user_path(value)) if is_path else value
-    path = profiles.path_of(name)
+    path = profiles.profile_path(name)
     kept = {key: value for key, value in properties.items() if key not in unset}
     _write_private_file(path, javaproperties.dumps(kept, timestamp=False))
     print_out(f"wrote {path}")
@@ -114,9 +114,9 @@ def use(name: str | None, none: bool) -> None:
         _write_private_file(profiles.active_profile_file(), "")
         print_out("no profile is in use")
         return
-    _check_exists(name)
-    chosen = profiles.load(name)
-    chosen.check_address()
+    _check_profile_exists(name)
+    chosen = profiles.load_profile(name)
+    chosen.check_bootstrap_address()
     if not chosen.bootstrap:
         raise CliError(f"profile {name} has no address", f"logeion profile set {name} bootstrap.servers=HOST:PORT")
     _write_private_file(profiles.active_profile_file(), name + "\n")
@@ -133,7 +133,7 @@ def ls(output: str) -> None:
     columns = ["profile", "bootstrap", "protocol"]
     rows = [
         (profile.source, profile.bootstrap or None, profile.values.get("security.protocol", "PLAINTEXT"))
-        for profile in map(profiles.load, profiles.list_names())
+        for profile in map(profiles.load_profile, profiles.list_profile_names())
     ]
     used = profiles.active_profile_name()
     if output == "json":
@@ -149,7 +149,7 @@ def show(name: str, output: str) -> None:
     """Show profile NAME, without its secrets."""
     shown = {
         key: "(hidden)" if SECRET.search(key) else re.sub(r"(?<=://)[^/,]*@", "(hidden)@", value)
-        for key, value in profiles.load(name).properties.items()
+        for key, value in profiles.load_profile(name).properties.items()
     }
     if output == "json":
         print_json(shown)
@@ -161,8 +161,8 @@ def show(name: str, output: str) -> None:
 @click.argument("name", callback=_validate_profile_name, shell_complete=_complete_profile_name)
 def delete(name: str) -> None:
     """Delete profile NAME."""
-    _check_exists(name)
-    profiles.path_of(name).unlink()
+    _check_profile_exists(name)
+    profiles.profile_path(name).unlink()
     print_out(f"deleted {name}")
     if name == profiles.active_profile_name():
         _write_private_file(profiles.active_profile_file(), "")

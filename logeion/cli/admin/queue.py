@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING
 import click
 
 from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
-from logeion.cli.admin.targets import parse_time_option, preview_option, target_options
+from logeion.cli.admin.targets import parse_time_option, reset_target_options, yes_or_preview_option
 from logeion.cli.kit.common import (
     CliError,
-    confirm,
+    confirm_or_abort,
     connection_options,
-    delete_each,
+    delete_each_and_report,
     format_count,
     output_option,
     print_json,
     print_table,
     print_target_cluster,
-    run_admin,
-    run_client,
+    run_with_admin_client,
+    run_with_cluster_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -75,12 +75,12 @@ def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         from logeion.client.admin.queues import AUTO_OFFSET_RESET
 
         queue_setup = QueueSetup(cluster, name)
-        if await queue_setup.is_new():
+        if await queue_setup.is_new_group():
             await queue_setup.add_missing_settings({AUTO_OFFSET_RESET: "earliest"})
         await queue_setup.apply_safe_defaults()
         return [setting for setting in await queue_setup.fetch_settings() if setting.source == "group"]
 
-    print_settings(run_client(bootstrap, timeout_s, set_up_queue), output)
+    print_settings(run_with_cluster_client(bootstrap, timeout_s, set_up_queue), output)
 
 
 @queue.command()
@@ -104,7 +104,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 
         return await gather_in_batches(fetch_queue_row, list(states))
 
-    rows = run_admin(bootstrap, timeout_s, fetch_queue_rows)
+    rows = run_with_admin_client(bootstrap, timeout_s, fetch_queue_rows)
     if output == "json":
         print_json(rows)
     else:
@@ -126,7 +126,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     async def fetch_queue_and_backlog(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
         return await _require_queue(admin, name), await admin.queue_backlog(name)
 
-    info, backlog = run_admin(bootstrap, timeout_s, fetch_queue_and_backlog)
+    info, backlog = run_with_admin_client(bootstrap, timeout_s, fetch_queue_and_backlog)
     rows = [
         {**where._asdict(), "start": row.start_offset, **{figure: getattr(row, figure) for figure in FIGURES}}
         for where, row in backlog.items()
@@ -162,14 +162,14 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of queue NAME. The queue need not exist yet."""
-    found = run_client(bootstrap, timeout_s, make_group_config_action("queue", name, changes, unset))
+    found = run_with_cluster_client(bootstrap, timeout_s, make_group_config_action("queue", name, changes, unset))
     print_settings([setting for setting in found if not setting.name.startswith(("consumer.", "streams."))], output)
 
 
 @queue.command()
 @click.argument("name")
-@target_options
-@preview_option
+@reset_target_options
+@yes_or_preview_option
 @output_option
 @connection_options
 def reset(
@@ -210,7 +210,7 @@ def reset(
             for where, placed in found.items()
         }
 
-    moves = run_client(bootstrap, timeout_s, plan_reset)
+    moves = run_with_cluster_client(bootstrap, timeout_s, plan_reset)
     columns, rows = ("topic", "partition", "start", "new"), [(*where, *move) for where, move in moves.items()]
     if output != "json":
         print_table(columns, rows)
@@ -218,7 +218,7 @@ def reset(
         print_err(f"queue {name!r} has not read any topic yet; name topics with -t")
     elif yes := _confirm_change(yes, output, "Move the start?", "move the start"):
         offsets = {where: new for where, (_, new) in moves.items()}
-        run_admin(bootstrap, timeout_s, lambda admin: admin.reset_queue(name, offsets))
+        run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.reset_queue(name, offsets))
     if output == "json":
         print_json(
             {
@@ -252,15 +252,17 @@ def delete(
     too.
     """
     where = f" in {', '.join(topics)}" if topics else ""
-    confirm(f"Forget which jobs{where} are finished for {', '.join(names)}?", yes, unattended=True)
+    confirm_or_abort(f"Forget which jobs{where} are finished for {', '.join(names)}?", yes, unattended=True)
 
-    async def delete_one(cluster: Cluster, name: str) -> None:
+    async def delete_queue(cluster: Cluster, name: str) -> None:
         from logeion.client.admin.admin import Admin
 
         await _require_queue(Admin(cluster), name)
         await Admin(cluster).delete_queue(name, topics=topics or None)
 
-    delete_each(names, delete_one, output, bootstrap, timeout_s, f"the progress{where} of " if topics else "")
+    delete_each_and_report(
+        names, delete_queue, output, bootstrap, timeout_s, f"the progress{where} of " if topics else ""
+    )
 
 
 @queue.command()
@@ -284,7 +286,7 @@ def letters(name: str, limit: int, output: str, bootstrap: str, timeout_s: float
         await _require_queue(admin, name)
         return await admin.dead_letters(name, limit=limit)
 
-    found = run_admin(bootstrap, timeout_s, fetch_dead_letters)
+    found = run_with_admin_client(bootstrap, timeout_s, fetch_dead_letters)
     if output == "json":
         print_json(msgspec.to_builtins(found))
         return
@@ -306,7 +308,7 @@ def _format_failure_reason(letter: DeadLetter) -> str:
 @click.option("--to", "topic", metavar="TOPIC", help="Send the jobs to this topic.  [default: each job's own]")
 @click.option("-n", "--limit", type=click.IntRange(min=1), metavar="N", help="Send at most N jobs.")
 @click.option("--force", is_flag=True, help="Send even if other groups read the topic, or if it is compacted.")
-@preview_option
+@yes_or_preview_option
 @output_option
 @connection_options
 def redrive(
@@ -332,7 +334,7 @@ def redrive(
             cluster, name, found.sent, lambda text: print_err(f"warning: {text}")
         )
 
-    result, harms = run_client(bootstrap, timeout_s, plan_redrive)
+    result, harms = run_with_cluster_client(bootstrap, timeout_s, plan_redrive)
     if harms:
         raise CliError(
             f"nothing was sent: {'; '.join(harms)}",
@@ -344,7 +346,9 @@ def redrive(
         print_err(f"queue {name!r} has no new dead letters")
     elif yes := _confirm_change(yes, output, "Send these jobs?", "send the jobs"):
         planned = sum(result.sent.values()) + result.empty
-        result = run_admin(bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned))
+        result = run_with_admin_client(
+            bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned)
+        )
     if output == "json":
         print_json({"queue": name, "done": yes and bool(result.sent), "sent": result.sent, "empty": result.empty})
     elif yes and result.sent:

@@ -17,7 +17,7 @@ from logeion.cli.kit.common import (
     parse_setting_lists,
     print_json,
     print_table,
-    run_admin,
+    run_with_admin_client,
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
@@ -82,7 +82,7 @@ def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **opti
         {key: _parse_quota_value(key, text) for key, text in parse_setting_lists(quotas, "quota").items()},
         _entity_from_options(**options),
     )
-    run_admin(bootstrap, timeout_s, lambda admin: admin.set_quota(values, **entity))
+    run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.set_quota(values, **entity))
     print_out(f"set {', '.join(f'{key}={value:.15g}' for key, value in values.items())}")
 
 
@@ -93,7 +93,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     """List the quotas."""
     import msgspec
 
-    found = run_admin(bootstrap, timeout_s, lambda admin: admin.quotas())
+    found = run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.quotas())
     if output == "json":
         print_json(msgspec.to_builtins(found))
         return
@@ -124,4 +124,4 @@ def delete(keys: tuple[str, ...], bootstrap: str, timeout_s: float, **options: A
         await admin.set_quota(dict.fromkeys(keys or present), **entity)
         return [*(keys or present)]
 
-    print_out(f"deleted {', '.join(run_admin(bootstrap, timeout_s, delete_quotas))}")
+    print_out(f"deleted {', '.join(run_with_admin_client(bootstrap, timeout_s, delete_quotas))}")

@@ -17,9 +17,9 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_with_cluster_client,
 )
-from logeion.cli.kit.hints import format_cli_command, hint_for
+from logeion.cli.kit.hints import format_cli_command, hint_for_error
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.kit.units import parse_byte_rate
@@ -68,7 +68,7 @@ def reassign(
     if unthrottle:
         if partitions or nodes is not None or cancel:
             raise click.UsageError("--unthrottle removes all throttles; it takes no partitions, --to or --cancel")
-        run_client(bootstrap, timeout_s, _unthrottle)
+        run_with_cluster_client(bootstrap, timeout_s, _remove_replication_throttles)
         _print_throttle_removed(output)
         return
     limit = None if rate is None else parse_byte_rate(rate)
@@ -77,7 +77,7 @@ def reassign(
             raise click.UsageError(
                 "say where to move the partitions with --to NODE,…, or cancel their moves with --cancel"
             )
-        _print_reassignments(run_client(bootstrap, timeout_s, _list_reassignments), output)
+        _print_reassignments(run_with_cluster_client(bootstrap, timeout_s, _list_reassignments), output)
         return
     if nodes is not None and cancel:
         raise click.UsageError("give either --to or --cancel")
@@ -115,7 +115,7 @@ def reassign(
         return results
 
     print_partition_results(
-        run_client(bootstrap, timeout_s, alter_reassignments),
+        run_with_cluster_client(bootstrap, timeout_s, alter_reassignments),
         "cancelled" if cancel else "moved" if wait else "moving",
         output,
     )
@@ -125,7 +125,7 @@ def _partition_key(partition: PartitionState) -> tuple[str, int]:
     return partition.topic, partition.partition
 
 
-async def _unthrottle(cluster: Cluster) -> None:
+async def _remove_replication_throttles(cluster: Cluster) -> None:
     from logeion.client.admin.operations import Operations
     from logeion.client.admin.throttling import Throttling
 
@@ -237,4 +237,4 @@ def print_partition_results(results: dict[TopicPartition, KafkaError | None], do
             str(error) if str(error).startswith(name) else f"{name}: {error}"
             for name, error in ((f"{where.topic}-{where.partition}", error) for where, error in failed)
         )
-        raise CliError(message, hint_for(failed[0][1].name, failed[0][1].hint), FAILED)
+        raise CliError(message, hint_for_error(failed[0][1].name, failed[0][1].hint), FAILED)

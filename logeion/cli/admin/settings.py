@@ -54,7 +54,7 @@ def make_group_config_action(
         if not (wanted or keys):
             return await admin.queue_configs(name)
         await admin.alter_queue(name, set_values=wanted, unset=keys)
-        return await admin.queue_configs(name, node=Controller(cluster).node)
+        return await admin.queue_configs(name, node=Controller(cluster).target_node_id)
 
     return alter_and_fetch_configs
 

@@ -18,14 +18,14 @@ _OPTIONS = (
 )  # fmt: skip
 
 
-def target_options(command: F) -> F:
+def reset_target_options(command: F) -> F:
     """-t/--topic, --to-earliest, --to-latest, --to-offset and --to-time."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def preview_option(command: F) -> F:
+def yes_or_preview_option(command: F) -> F:
     """-y/--yes, for commands that first show what they would do."""
     text = "Do not ask for confirmation. Without --yes, a script changes nothing."
     return click.option("-y", "--yes", is_flag=True, help=text)(command)

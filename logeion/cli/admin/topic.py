@@ -13,16 +13,16 @@ from logeion.cli.admin.trim import trim
 from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
-    confirm,
+    confirm_or_abort,
     connection_options,
-    delete_each,
+    delete_each_and_report,
     format_count,
     format_size,
     output_option,
     parse_setting_lists,
     print_json,
     print_table,
-    run_client,
+    run_with_cluster_client,
     show_errors_raise_last,
     yes_option,
 )
@@ -117,7 +117,7 @@ def create(
                     else f"created {name}"
                 )
 
-    run_client(bootstrap, timeout_s, create_topics)
+    run_with_cluster_client(bootstrap, timeout_s, create_topics)
     if output == "json" and len(names) > 1:
         print_json(created)
     elif output == "json" and created:
@@ -137,12 +137,12 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
 
     async def fetch_topics_and_sizes(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
         from logeion.client.admin.admin import Admin
-        from logeion.client.admin.sizes import topic_sizes
+        from logeion.client.admin.sizes import fetch_topic_sizes
 
         shown = [info for info in await Admin(cluster).topics() if internal or not info.internal]
-        return shown, await topic_sizes(cluster, shown, min(OFFSETS_S, timeout_s / 2))
+        return shown, await fetch_topic_sizes(cluster, shown, min(OFFSETS_S, timeout_s / 2))
 
-    shown, sizes = run_client(bootstrap, timeout_s, fetch_topics_and_sizes)
+    shown, sizes = run_with_cluster_client(bootstrap, timeout_s, fetch_topics_and_sizes)
     if output == "json":
         print_json([_topic_to_dict(info) | sizes[info.name]._asdict() for info in shown])
         return
@@ -183,7 +183,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 
         from logeion.cli.kit.names import require_topic
         from logeion.client.admin.operations import Operations
-        from logeion.client.admin.probe import find_unwritable
+        from logeion.client.admin.probe import find_unwritable_partitions
         from logeion.client.admin.tiers import describe_tiers
         from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
         from logeion.errors import LogeionError
@@ -196,24 +196,26 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         starts: dict[int, int] = {}
         ends: dict[int, int] = {}
 
-        async def query_leader(leader: int) -> None:
+        async def fetch_leader_partition_details(leader: int) -> None:
             # If one leader does not answer, the other partitions are still shown.
             led = [partition.partition for partition in partitions if partition.leader == leader]
             with suppress(LogeionError, TimeoutError):
                 async with asyncio.timeout(min(OFFSETS_S, timeout_s / 2)):
                     starts.update(await consumer.offsets(name, led, EARLIEST))
                     ends.update(await consumer.offsets(name, led, LATEST))
-                    stalled.update(await find_unwritable(cluster, leader, name, led))
+                    stalled.update(await find_unwritable_partitions(cluster, leader, name, led))
                     tiers.update(
                         (row.partition, row) for row in (await describe_tiers(cluster, leader, name)).partitions
                     )
 
         await asyncio.gather(
-            *map(query_leader, {partition.leader for partition in partitions if partition.leader >= 0})
+            *map(
+                fetch_leader_partition_details, {partition.leader for partition in partitions if partition.leader >= 0}
+            )
         )
         return info, partitions, least, starts, ends
 
-    info, partitions, least, starts, ends = run_client(bootstrap, timeout_s, fetch_topic_details)
+    info, partitions, least, starts, ends = run_with_cluster_client(bootstrap, timeout_s, fetch_topic_details)
     columns = TIER_COLUMNS if tiers else {}
 
     def tier_columns(partition: PartitionState) -> dict[str, int | None]:
@@ -302,9 +304,9 @@ def config(
         if not (wanted or keys):
             return await admin.topic_configs(name)
         await admin.alter_topic(name, set_values=wanted, unset=keys)
-        return await admin.topic_configs(name, node=Controller(cluster).node)
+        return await admin.topic_configs(name, node=Controller(cluster).target_node_id)
 
-    print_settings(run_client(bootstrap, timeout_s, alter_and_fetch_configs), output)
+    print_settings(run_with_cluster_client(bootstrap, timeout_s, alter_and_fetch_configs), output)
 
 
 @topic.command()
@@ -322,7 +324,7 @@ def grow(name: str, partitions: int, output: str, bootstrap: str, timeout_s: flo
         await require_topic(cluster, name)
         await Admin(cluster).grow_topic(name, partitions)
 
-    run_client(bootstrap, timeout_s, add_partitions)
+    run_with_cluster_client(bootstrap, timeout_s, add_partitions)
     if output == "json":
         print_json({"topic": name, "partitions": partitions})
     else:
@@ -339,14 +341,14 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
 
     A NAME with * ? or [] is a pattern; quote it. A pattern matches no internal topic, and needs --yes in a script.
     """
-    from logeion.cli.kit.names import is_pattern, matching_topics
+    from logeion.cli.kit.names import expand_topic_patterns, has_wildcard
 
-    by_pattern = any(map(is_pattern, names))
+    by_pattern = any(map(has_wildcard, names))
     if by_pattern:
-        names = run_client(bootstrap, timeout_s, lambda cluster: matching_topics(cluster, names))
-    confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
+        names = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: expand_topic_patterns(cluster, names))
+    confirm_or_abort(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
 
-    async def delete_one(cluster: Cluster, name: str) -> None:
+    async def delete_topic(cluster: Cluster, name: str) -> None:
         from logeion.cli.kit.names import topic_not_found_error
         from logeion.client.admin.admin import Admin
         from logeion.errors import UnknownTopicOrPartitionError
@@ -356,7 +358,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
         except UnknownTopicOrPartitionError:
             raise await topic_not_found_error(cluster, name) from None
 
-    delete_each(names, delete_one, output, bootstrap, timeout_s)
+    delete_each_and_report(names, delete_topic, output, bootstrap, timeout_s)
 
 
 def _topic_to_dict(info: TopicInfo) -> dict[str, object]:

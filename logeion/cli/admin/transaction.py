@@ -10,13 +10,13 @@ import click
 from logeion.cli.kit.common import (
     CliError,
     F,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     output_option,
     print_json,
     print_table,
-    run_admin,
+    run_with_admin_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -50,7 +50,7 @@ def hanging_transaction_to_dict(found: HangingTransaction) -> dict[str, object]:
     return {**asdict(found.producer), "transactional_id": found.transactional_id, "reason": found.reason}
 
 
-def _print_rows(rows: list[dict[str, Any]], columns: list[str], output: str) -> None:
+def _print_table_or_json(rows: list[dict[str, Any]], columns: list[str], output: str) -> None:
     if output == "json":
         print_json(rows)
     else:
@@ -70,12 +70,16 @@ def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstr
     from logeion.client.admin.transaction_info import OPEN_STATES
 
     if hanging:
-        found = run_admin(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
+        found = run_with_admin_client(
+            bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s)
+        )
         columns = ["topic", "partition", "open_from", "producer_id", "reason"]
-        _print_rows([hanging_transaction_to_dict(transaction) for transaction in found], columns, output)
+        _print_table_or_json([hanging_transaction_to_dict(transaction) for transaction in found], columns, output)
     else:
-        ids = run_admin(bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ()))
-        _print_rows(
+        ids = run_with_admin_client(
+            bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ())
+        )
+        _print_table_or_json(
             [asdict(transactional_id) for transactional_id in ids],
             ["transactional_id", "state", "producer_id", "coordinator"],
             output,
@@ -90,7 +94,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the transaction of transactional id ID: state, age and partitions."""
     from msgspec.structs import asdict
 
-    info = run_admin(bootstrap, timeout_s, lambda admin: admin.transaction(name))
+    info = run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.transaction(name))
     open_ms = info.open_ms(time.time_ns() // 1_000_000)
     if output == "json":
         print_json({**asdict(info), "open_ms": open_ms, "partitions": [tp._asdict() for tp in info.partitions]})
@@ -121,35 +125,37 @@ def abort(
     if hanging == (name is not None):
         raise click.UsageError("give either a transactional id or --hanging")
     if name is None:
-        _abort_hanging(older_than_s, yes, output, bootstrap, timeout_s)
+        _abort_hanging_transactions(older_than_s, yes, output, bootstrap, timeout_s)
         return
-    info = run_admin(bootstrap, timeout_s, lambda admin: admin.transaction(name))
+    info = run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.transaction(name))
     if info.state != "Ongoing":
         raise CliError(
             f"{name!r} has no transaction to abort: its state is {info.state}",
             f"`{format_cli_command('transaction ls --open')}` lists the open transactions",
         )
-    confirm(f"Abort the transaction of {name!r} and fence its producer?", yes, unattended=False)
-    run_admin(bootstrap, timeout_s, lambda admin: admin.abort_transaction(name))
+    confirm_or_abort(f"Abort the transaction of {name!r} and fence its producer?", yes, unattended=False)
+    run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.abort_transaction(name))
     if output == "json":
         print_json({"transactional_id": name, "fenced_producer_id": info.producer_id})
     else:
         print_out(f"fenced the producer of {name}: its uncommitted records are aborted")
 
 
-def _abort_hanging(older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    found = run_admin(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
+def _abort_hanging_transactions(older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    found = run_with_admin_client(
+        bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s)
+    )
     orphans = [transaction for transaction in found if transaction.transactional_id is None]
     for transaction in found:
         print_err(str(transaction))
 
-    async def abort_orphans(admin: Admin) -> None:
+    async def abort_orphaned_transactions(admin: Admin) -> None:
         for orphan in orphans:
             await admin.abort_hanging_transaction(orphan)
 
     if orphans:
-        confirm(f"Abort {format_count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
-        run_admin(bootstrap, timeout_s, abort_orphans)
+        confirm_or_abort(f"Abort {format_count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
+        run_with_admin_client(bootstrap, timeout_s, abort_orphaned_transactions)
     if output == "json":
         print_json([hanging_transaction_to_dict(orphan) for orphan in orphans])
     else:

@@ -11,14 +11,14 @@ from logeion.cli.admin.targets import parse_time_option
 from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     format_size,
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_with_cluster_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -59,7 +59,7 @@ def trim(
 
     It also shows the disk space that comes back, and the groups and queues that have not read the records.
     """
-    from logeion.client.admin.trims import PREDICT_S, predict_trim
+    from logeion.client.admin.trims import PREDICT_S, predict_trim_effects
 
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
@@ -67,11 +67,15 @@ def trim(
     when = parse_time_option(before_time, "--before-time", warn_below=now_ms)
     if when is not None and when > now_ms:
         raise click.UsageError(f"--before-time {before_time} is in the future; --all deletes all records")
-    plan = run_client(bootstrap, timeout_s, lambda cluster: _plan_trim(cluster, topics, before_offset, when))
+    plan = run_with_cluster_client(
+        bootstrap, timeout_s, lambda cluster: _plan_trim(cluster, topics, before_offset, when)
+    )
     rows = [(*where, *placed) for where, placed in plan.items()]
     cuts = {where: placed.offset for where, placed in plan.items() if placed.offset > placed.start}
     within_s = min(timeout_s / 2, PREDICT_S) if yes and not dry_run else timeout_s / 2
-    effects = run_client(bootstrap, timeout_s, lambda cluster: predict_trim(cluster, plan, within_s))
+    effects = run_with_cluster_client(
+        bootstrap, timeout_s, lambda cluster: predict_trim_effects(cluster, plan, within_s)
+    )
     if output != "json":
         print_table([column.replace("_", " ") for column in COLUMNS], rows)
     if cuts:
@@ -79,8 +83,8 @@ def trim(
     if cuts and not dry_run:
         offsets = sum(placed.offset - placed.start for placed in plan.values())
         names = ", ".join(dict.fromkeys(where.topic for where in cuts))
-        confirm(f"Delete the records at {format_count(offsets, 'offset')} of {names}?", yes, unattended=False)
-        run_client(bootstrap, timeout_s, lambda cluster: _delete_records(cluster, cuts))
+        confirm_or_abort(f"Delete the records at {format_count(offsets, 'offset')} of {names}?", yes, unattended=False)
+        run_with_cluster_client(bootstrap, timeout_s, lambda cluster: _delete_records(cluster, cuts))
     if output == "json":
         partitions = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
         print_json({"done": not dry_run, "partitions": partitions, **effects.to_json_fields()})

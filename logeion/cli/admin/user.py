@@ -11,13 +11,13 @@ from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
     F,
-    confirm,
+    confirm_or_abort,
     connection_options,
-    delete_each,
+    delete_each_and_report,
     output_option,
     print_json,
     print_table,
-    run_admin,
+    run_with_admin_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
@@ -85,7 +85,7 @@ def _read_and_set_password(
             raise CliError(f"there is no user {name!r}", hint, NOT_FOUND)
         await admin.set_user(name, secret, mechanisms=[mechanism] if mechanism else MECHANISMS, iterations=iterations)
 
-    run_admin(bootstrap, timeout_s, store_credentials)
+    run_with_admin_client(bootstrap, timeout_s, store_credentials)
 
 
 @user.command()
@@ -109,7 +109,7 @@ def password(name: str, mechanism: str | None, iterations: int, bootstrap: str, 
 @connection_options
 def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     """List the users. Users of sasl.users_file, of certificates and of tokens are not listed."""
-    users = run_admin(bootstrap, timeout_s, lambda admin: admin.users())
+    users = run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.users())
     if output == "json":
         print_json([{"name": user.name, "mechanisms": user.mechanisms} for user in users])
     else:
@@ -126,9 +126,9 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     from logeion.client.admin.access import delete_user
     from logeion.client.admin.admin import Admin
 
-    async def delete_one(cluster: Cluster, name: str) -> None:
+    async def delete_user_and_warn(cluster: Cluster, name: str) -> None:
         for warning in await delete_user(Admin(cluster), name):
             print_err(f"warning: {warning}")
 
-    confirm(f"Delete {', '.join(names)}?", yes, unattended=True)
-    delete_each(names, delete_one, output, bootstrap, timeout_s)
+    confirm_or_abort(f"Delete {', '.join(names)}?", yes, unattended=True)
+    delete_each_and_report(names, delete_user_and_warn, output, bootstrap, timeout_s)

@@ -118,12 +118,12 @@ class Manifest(_Numbered, frozen=True):
     warnings: list[str]
 
 
-def records_file(folder: Path, topic: int, partition: int) -> Path:
+def records_file_path(folder: Path, topic: int, partition: int) -> Path:
     """Topics have numbers here, because their names may be too long for a file, or differ only in case."""
     return folder / RECORDS / f"{topic}-{partition}.log"
 
 
-def checksum(path: Path) -> str:
+def file_sha256(path: Path) -> str:
     """The file's SHA-256."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
@@ -184,13 +184,13 @@ def verify_files(folder: Path, topics: list[SavedTopic]) -> None:
     """Reads all files of these topics. Raises CliError for the first file that differs from the manifest."""
     for topic in topics:
         for index, partition in enumerate(topic.partitions):
-            path = records_file(folder, topic.number, index)
+            path = records_file_path(folder, topic.number, index)
             what = f"the file of {topic.name}-{index}"
             if not path.is_file():
                 raise _damaged_backup_error(path, f"{what} is missing")
             if (size := path.stat().st_size) != partition.size:
                 raise _damaged_backup_error(path, f"{what} has {size} bytes, not {partition.size}")
-            if checksum(path) != partition.sha256:
+            if file_sha256(path) != partition.sha256:
                 raise _damaged_backup_error(path, f"{what} has a wrong checksum")
 
 

@@ -36,12 +36,12 @@ class Backlog:
         tp, writes, clock = self._tp, self._writes, asyncio.get_running_loop().time
         writes.append((end, size))
         deadline = clock() + STALLED_S
-        while self._is_full(end):
+        while self._exceeds_local_bytes_limit(end):
             local_start = (await self._target.fetch_offsets([tp], LOCAL_START))[tp]
             while writes and writes[0][0] <= local_start:
                 writes.popleft()
             # The upload of an open transaction waits for its marker, which a later write brings.
-            if not self._is_full((await self._target.fetch_offsets([tp], END, committed=True))[tp]):
+            if not self._exceeds_local_bytes_limit((await self._target.fetch_offsets([tp], END, committed=True))[tp]):
                 return
             if clock() > deadline:
                 raise CliError(
@@ -51,6 +51,6 @@ class Backlog:
                 )
             await asyncio.sleep(POLL_S)
 
-    def _is_full(self, below: int) -> bool:
+    def _exceeds_local_bytes_limit(self, below: int) -> bool:
         # The first write may be gone in part, and a large last one may fill the active segment alone.
         return sum([size for end, size in self._writes if end <= below][1:-1]) > self._limit

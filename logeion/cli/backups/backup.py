@@ -17,10 +17,10 @@ from logeion.cli.kit.common import (
     parse_setting_lists,
     print_table,
     print_target_cluster,
-    run_client,
+    run_with_cluster_client,
     translate_file_errors,
 )
-from logeion.cli.kit.names import matching_topics, require_topic
+from logeion.cli.kit.names import expand_topic_patterns, require_topic
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
 
@@ -54,13 +54,15 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
     """
 
     from logeion.cli.backups.create import create as save
-    from logeion.cli.backups.shared import all_topics
+    from logeion.cli.backups.shared import list_non_internal_topics
     from logeion.client.admin.admin import Admin
 
     async def save_backup(cluster: Cluster) -> Manifest:
         if not topics:
-            return await save(cluster, folder, await all_topics(cluster), whole=True)
-        found = [await require_topic(cluster, name) for name in sorted(set(await matching_topics(cluster, topics)))]
+            return await save(cluster, folder, await list_non_internal_topics(cluster), whole=True)
+        found = [
+            await require_topic(cluster, name) for name in sorted(set(await expand_topic_patterns(cluster, topics)))
+        ]
         for topic in found:
             if topic.internal:
                 raise CliError(f"{topic.name} is internal", "leave it out: group offsets are saved with their topics")
@@ -71,7 +73,7 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
         return await save(cluster, folder, found, whole=False)
 
     with translate_file_errors(folder):
-        manifest = run_client(bootstrap, timeout_s, save_backup)
+        manifest = run_with_cluster_client(bootstrap, timeout_s, save_backup)
     print_out(f"saved {_format_summary(manifest.topics, manifest.shared)} in {folder}")
     print_out(NOT_KEPT)
     _print_warnings(manifest)
@@ -133,7 +135,7 @@ def restore(
     from logeion.cli.backups import archive, contents
     from logeion.cli.backups.processors import Processors
     from logeion.cli.backups.restore import Restore, existing_topic_names
-    from logeion.cli.backups.shared import new_users
+    from logeion.cli.backups.shared import find_missing_users
     from logeion.client.admin.admin import Admin
 
     print_target_cluster()
@@ -160,7 +162,7 @@ def restore(
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
         job = Restore(cluster, folder, wanted, shared, processors)
         await job.check_preconditions()
-        users = [user for user in await new_users(Admin(cluster), shared) if user.name in known]
+        users = [user for user in await find_missing_users(Admin(cluster), shared) if user.name in known]
         if not dry_run:
             await job.run(known, largest)
         print_out(
@@ -176,7 +178,7 @@ def restore(
         largest = contents.verify_records(folder, chosen, skip_unreadable="unreadable" in skip)
         processors = Processors(folder, manifest, chosen)
         _print_warnings(manifest)
-        run_client(bootstrap, timeout_s, restore_backup)
+        run_with_cluster_client(bootstrap, timeout_s, restore_backup)
 
 
 def _select_and_rename_topics(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:

@@ -45,7 +45,7 @@ def verify_records(folder: Path, topics: list[archive.SavedTopic], *, skip_unrea
     largest = dict.fromkeys((topic.name for topic in topics), 0)
     for topic in topics:
         for index, saved in enumerate(topic.partitions):
-            for header, records, fault in decode_batches(archive.records_file(folder, topic.number, index), saved):
+            for header, records, fault in decode_batches(archive.records_file_path(folder, topic.number, index), saved):
                 if fault:
                     where = f"offsets {header.base_offset} to {header.last_offset} of {topic.name}-{index}"
                     if not skip_unreadable:

@@ -84,7 +84,7 @@ class Copy:
                     break
                 except OffsetOutOfRangeError:
                     start = (await self._source.fetch_offsets([self._tp], START))[self._tp]
-                    if start > self._stable and _is_repartition(self._tp):
+                    if start > self._stable and _is_repartition_topic(self._tp):
                         self.lost_repartitioned = True
                     elif not self._stable < start <= tail.stable and not self._stable < tail.end <= start:
                         raise
@@ -104,29 +104,31 @@ class Copy:
             at = header.next_offset
         self.met_gap |= at < end
 
-    def finish(self) -> SavedPartition:
+    def sync_and_describe_file(self) -> SavedPartition:
         """Syncs the file, and describes it."""
         with self._path.open("ab") as file:
             os.fsync(file.fileno())
-        return SavedPartition(self._start, self.end, self._path.stat().st_size, archive.checksum(self._path))
+        return SavedPartition(self._start, self.end, self._path.stat().st_size, archive.file_sha256(self._path))
 
 
-def _is_repartition(tp: TopicPartition) -> bool:
+def _is_repartition_topic(tp: TopicPartition) -> bool:
     return tp.topic.endswith("-repartition")
 
 
 async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, whole: bool) -> Manifest:
     """Saves these topics into a new folder. ``whole`` adds what belongs to the cluster."""
     of_cluster = await shared.fetch_cluster_wide_state(cluster) if whole else Shared()
-    replicas = await _replication_factors(cluster, topics)
-    saved = [await _describe_topic(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)]
+    replicas = await _fetch_replication_factors(cluster, topics)
+    saved = [
+        await _build_saved_topic(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)
+    ]
     unfinished = [topic.name for topic in saved if topic.settings.pop(MARK, None)]
     numbers = {topic.name: topic.number for topic in saved}
     source = SourceCluster(cluster, topics)
     starts = await source.fetch_offsets(source.partitions, START)
     archive.create_backup_folder(folder)
     copies = {
-        tp: Copy(source, tp, archive.records_file(folder, numbers[tp.topic], tp.partition), starts[tp])
+        tp: Copy(source, tp, archive.records_file_path(folder, numbers[tp.topic], tp.partition), starts[tp])
         for tp in source.partitions
     }
     positions, warnings = await _copy_all_records(source, copies)
@@ -136,7 +138,7 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
             "the last transactions may be saved in only some of their partitions"
         )
     for tp, copy in copies.items():
-        saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.finish))
+        saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.sync_and_describe_file))
     for topic in saved:
         topic.offsets.extend(
             offset for offset in positions.offsets[topic.name] if offset.partition < len(topic.partitions)
@@ -148,7 +150,7 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
     return manifest
 
 
-async def _replication_factors(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]:
+async def _fetch_replication_factors(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]:
     """Each topic's replication factor. During a reassignment the metadata lists old and new replicas together."""
     counts = {
         (topic.name, partition.index): len(partition.replicas) for topic in topics for partition in topic.partitions
@@ -170,7 +172,7 @@ async def _replication_factors(cluster: Cluster, topics: list[TopicInfo]) -> dic
     }
 
 
-async def _describe_topic(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
+async def _build_saved_topic(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
     own, inherited = {}, {}
     configs = await Admin(cluster).topic_configs(topic.name)
     tiered = any(config.name == TIERED and is_true(config.value) for config in configs)
@@ -193,7 +195,7 @@ async def _copy_all_records(source: SourceCluster, copies: dict[TopicPartition, 
         # The positions are older than the ends, so a restored group may repeat work but skips none.
         positions = await _fetch_group_positions(source.cluster)
         tails, safe = await cut.find_consistent_ends(source)
-        await _extend_copies(copies, tails)
+        await _copy_partitions_to_end(copies, tails)
         ends = await source.fetch_offsets([tp for tp, copy in copies.items() if copy.met_gap], END)
         overtaken = {tp.topic for tp, end in ends.items() if end > copies[tp].end}
         emptied = {tp.topic for tp, copy in copies.items() if copy.lost_repartitioned}
@@ -206,8 +208,8 @@ async def _copy_all_records(source: SourceCluster, copies: dict[TopicPartition, 
     return positions, warnings
 
 
-async def _extend_copies(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
-    order = sorted(copies, key=lambda tp: not _is_repartition(tp))
+async def _copy_partitions_to_end(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
+    order = sorted(copies, key=lambda tp: not _is_repartition_topic(tp))
     with ProgressBar(sum(tails[tp].end - copy.end for tp, copy in copies.items())) as progress:
         await for_each_concurrently(
             order, lambda tp: copies[tp].copy_to_tail_end(tails[tp], lambda step: progress.advance(step, tp.topic))
@@ -219,9 +221,11 @@ async def _fetch_group_positions(cluster: Cluster) -> Positions:
     found: dict[str, list[SavedOffset]] = defaultdict(list)
 
     async def fetch_group_offsets(group: str) -> None:
-        for tp, offset in (await groups.committed(group)).items():
+        for tp, offset in (await groups.fetch_offsets_with_metadata(group)).items():
             found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
 
     shares = {group.group: group.kind.lower() == SHARE for group in await Groups(cluster).groups()}
     await for_each_concurrently([group for group, share in shares.items() if not share], fetch_group_offsets)
-    return Positions(found, await queues.fetch_progress(cluster, [group for group, share in shares.items() if share]))
+    return Positions(
+        found, await queues.fetch_share_group_progress(cluster, [group for group, share in shares.items() if share])
+    )

@@ -39,7 +39,7 @@ class Tail:
     aborted: list[tuple[int, int]] = field(default_factory=list)
     last_commit: int = -1
 
-    def track_batch(self, header: BatchHeader, batch: memoryview) -> None:
+    def track_transactions(self, header: BatchHeader, batch: memoryview) -> None:
         """Takes the tail's next batch."""
         if header.is_control:
             first = self.open.pop(header.producer_id, None)
@@ -81,7 +81,7 @@ async def _try_find_ends(source: SourceCluster) -> tuple[dict[TopicPartition, Ta
 
     async def scan_tail(tp: TopicPartition) -> None:
         async for header, batch, _ in source.read_batches(tp, tails[tp].stable, ends[tp], committed=False):
-            tails[tp].track_batch(header, batch)
+            tails[tp].track_transactions(header, batch)
 
     await for_each_concurrently(partitions, scan_tail)
     return tails, all(tail.last_commit < before[tp] and committing.isdisjoint(tail.open) for tp, tail in tails.items())

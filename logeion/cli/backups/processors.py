@@ -67,7 +67,7 @@ class Processors:
             if topic is not None and partition < len(topic.partitions):
                 if keeps_offsets and end == topic.partitions[partition].end:
                     continue
-                path = archive.records_file(self._folder, topic.number, partition)
+                path = archive.records_file_path(self._folder, topic.number, partition)
                 count = sum(header.count for header, _ in archive.read_batches(path, topic.partitions[partition].size))
             if end > count:
                 raise CliError(
@@ -132,7 +132,7 @@ class Processors:
 def _read_latest_checkpoints(folder: Path, topic: SavedTopic) -> Iterator[tuple[int, Newest]]:
     for partition, saved in enumerate(topic.partitions):
         last = None
-        for _, records, _ in contents.decode_batches(archive.records_file(folder, topic.number, partition), saved):
+        for _, records, _ in contents.decode_batches(archive.records_file_path(folder, topic.number, partition), saved):
             last = next((record for record in reversed(records) if record.key == CHECKPOINT_KEY), last)
         if last is not None and last.value:
             with contextlib.suppress(ValueError, RecursionError):  # another program's topic with such a name

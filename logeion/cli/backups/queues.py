@@ -26,7 +26,7 @@ ARCHIVING = 3
 REQUEST_RANGES = 20_000
 
 
-async def fetch_progress(cluster: Cluster, groups: Collection[str]) -> dict[str, list[SavedProgress]]:
+async def fetch_share_group_progress(cluster: Cluster, groups: Collection[str]) -> dict[str, list[SavedProgress]]:
     """The progress of these share groups, by topic."""
     found: dict[str, list[SavedProgress]] = defaultdict(list)
 
@@ -65,11 +65,11 @@ async def check_groups_restorable(cluster: Cluster, queues: Collection[str], gro
 
 
 def offsets_to_translate(saved: SavedProgress) -> list[int]:
-    """The old offsets whose new places ``restore_progress`` asks for."""
+    """The old offsets whose new places ``restore_share_group_progress`` asks for."""
     return [saved.end, *(offset for unfinished in saved.ranges for offset in (unfinished.first, unfinished.last + 1))]
 
 
-def _translate_progress(
+def _translate_share_offsets(
     saved: SavedProgress, moved: Callable[[int], int]
 ) -> apis.AlterShareGroupOffsetsRequestPartition:
     ranges = [
@@ -96,7 +96,7 @@ async def _keep_pending_dead_letters(cluster: Cluster, saved: SavedProgress) -> 
     return replace(saved, dead=max(0, saved.dead - held), ranges=ranges)
 
 
-async def restore_progress(
+async def restore_share_group_progress(
     cluster: Cluster, topic: str, saved: list[SavedProgress], moved: list[Callable[[int], int]]
 ) -> None:
     """Sets the queues' progress in a restored topic. ``moved`` gives the new offset of an old one, by partition."""
@@ -110,14 +110,14 @@ async def restore_progress(
                 apis.AlterShareGroupOffsetsRequest(queue.group, [apis.AlterShareGroupOffsetsRequestTopic(topic)])
             )
         requests[-1].topics[0].partitions.append(
-            _translate_progress(await _keep_pending_dead_letters(cluster, queue), moved[queue.partition])
+            _translate_share_offsets(await _keep_pending_dead_letters(cluster, queue), moved[queue.partition])
         )
 
     def error_codes(answer: apis.AlterShareGroupOffsetsResponse) -> Iterator[tuple[int, str]]:
         yield answer.error_code, f"a queue of {topic}"
         yield from ((row.error_code, topic) for result in answer.responses for row in result.partitions)
 
-    async def send(request: apis.AlterShareGroupOffsetsRequest) -> None:
+    async def send_alter_offsets(request: apis.AlterShareGroupOffsetsRequest) -> None:
         await Coordinator(cluster, GROUP, request.group_id).send_request(ALTER_OFFSETS, request, error_codes)
 
-    await for_each_concurrently(requests, send)
+    await for_each_concurrently(requests, send_alter_offsets)

@@ -13,7 +13,7 @@ from logeion.client.admin.copies import copy_records, partition_error
 from logeion.client.consumer.scan import AT_ONCE
 from logeion.client.errors import error_from_code
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import Permission, add_missing_permission, add_permission
+from logeion.client.permissions import Permission, add_missing_permission, error_with_required_permission
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.batches import SEQUENCE_LIMIT
 from logeion.client.producer.record_bytes import BATCH_OVERHEAD, record_size_upper_bound
@@ -39,7 +39,7 @@ async def init_producer_id(cluster: Cluster) -> tuple[int, int]:
         if answer.error_code:
             error = error_from_code(answer.error_code, "a producer id for the restore")
             if isinstance(error, ClusterAuthorizationFailedError):
-                raise add_permission(error, Permission("WRITE", "topic"))
+                raise error_with_required_permission(error, Permission("WRITE", "topic"))
             raise error
         return answer.producer_id, answer.producer_epoch
 
@@ -47,7 +47,7 @@ async def init_producer_id(cluster: Cluster) -> tuple[int, int]:
 
 
 class Refill:
-    """``copy_keeping_offsets`` keeps offsets, and ``produce`` numbers them from 0. ``end`` is then the partition's end.
+    """``copy_keeping_offsets`` keeps offsets, and ``produce_saved_records`` numbers them from 0. ``end`` is then the partition's end.
 
     ``marks`` are the old offsets that ``translate_offset`` is asked for. ``values`` replaces the values at some old
     offsets.
@@ -62,13 +62,13 @@ class Refill:
         self.first_timestamp: int = -1
 
     @property
-    def renumbered(self) -> bool:
+    def is_renumbered(self) -> bool:
         """Whether the partition ends at another offset than the saved one."""
         return self.end != self._saved.end
 
     def translate_offset(self, mark: int) -> int:
         """The new offset from which a reader gets the records that were at or after this old offset."""
-        if not self.renumbered:
+        if not self.is_renumbered:
             return min(max(mark, self._saved.start), self.end)
         return self._moved.get(mark, self.count)
 
@@ -85,7 +85,7 @@ class Refill:
                     codec, records, size = 0, [], BATCH_OVERHEAD
                 self._count_and_map_offset(record)
                 records.append(record)
-                codec, size = codec or header.codec, size + more
+                codec, size = codec or header.compression_codec, size + more
             advance(header.size)
         if records:
             yield codec, records
@@ -100,22 +100,24 @@ class Refill:
     async def copy_keeping_offsets(
         self, cluster: Cluster, tp: TopicPartition, limit: int, advance: Callable[[int], None], backlog: Backlog | None
     ) -> None:
-        """Like ``produce``, into a topic that is marked for a restore. A tiered topic has a ``backlog``."""
+        """Like ``produce_saved_records``, into a topic that is marked for a restore. A tiered topic has a ``backlog``."""
         for codec, records in self._rebatch_records(limit, advance):
             batches = {run[0].offset: build_batch(run, codec=codec) for run in _split_at_offset_gaps(records)}
-            await self._extend_log(cluster, tp, batches, records[-1].offset + 1)
+            await self._copy_batches_up_to(cluster, tp, batches, records[-1].offset + 1)
             if backlog is not None:
                 await backlog.record_write_and_wait(self.end, sum(map(len, batches.values())))
         if self.end < self._saved.end:
-            await self._extend_log(cluster, tp, {}, self._saved.end)
+            await self._copy_batches_up_to(cluster, tp, {}, self._saved.end)
 
-    async def _extend_log(self, cluster: Cluster, tp: TopicPartition, batches: dict[int, bytes], end: int) -> None:
+    async def _copy_batches_up_to(
+        self, cluster: Cluster, tp: TopicPartition, batches: dict[int, bytes], end: int
+    ) -> None:
         """Brings the log to ``end``. ``batches`` are by their first offsets."""
         where = f"{tp.topic}-{tp.partition}"
         while True:
             # After a lost answer the log may have some of the batches already.
             lacking = b"".join(batch for offset, batch in batches.items() if offset >= self.end)
-            send = partial(send_copy, cluster, tp, lacking, self.end, self._saved.start, end)
+            send = partial(send_copy_request, cluster, tp, lacking, self.end, self._saved.start, end)
             result = await cluster.retrying(send, what=f"writing to {where}")
             if not self.end <= result.end <= end:
                 raise CliError(
@@ -126,7 +128,7 @@ class Refill:
             if result.matched:
                 return
 
-    async def produce(
+    async def produce_saved_records(
         self,
         cluster: Cluster,
         tp: TopicPartition,
@@ -141,7 +143,7 @@ class Refill:
             for delta, record in enumerate(records):
                 record.offset = delta
             batch = build(records, codec=codec, base_sequence=offset % SEQUENCE_LIMIT)
-            landed = await cluster.retrying(partial(_produce, cluster, tp, batch), what=f"writing to {where}")
+            landed = await cluster.retrying(partial(_produce_batch, cluster, tp, batch), what=f"writing to {where}")
             if landed != offset:
                 raise CliError(
                     f"{where}: a restored record got offset {landed}, not {offset}",
@@ -156,14 +158,14 @@ def _split_at_offset_gaps(records: list[Record]) -> Iterator[list[Record]]:
     return (records[begin:end] for begin, end in pairwise([0, *cuts, len(records)]))
 
 
-async def send_copy(
+async def send_copy_request(
     cluster: Cluster, tp: TopicPartition, batches: bytes, expected_end: int, start: int, end: int
 ) -> apis.PartitionCopied:
     """One attempt to append the batches to a marked topic, and to give its log this start and end."""
     info = await cluster.topic(tp.topic)
     copy = apis.PartitionCopy(info.topic_id, tp.partition, expected_end, batches, pad_to=end, trim_to=start)
     # A connection carries out one copy at a time.
-    leader, purpose = cluster.metadata.leader(*tp), f"restore {tp.partition % AT_ONCE}"
+    leader, purpose = cluster.metadata.leader_id(*tp), f"restore {tp.partition % AT_ONCE}"
     [result] = await copy_records(
         cluster, leader, RESTORE, [copy], timeout_s=cluster.request_timeout_s, purpose=purpose
     )
@@ -172,11 +174,11 @@ async def send_copy(
     return result
 
 
-async def _produce(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:
+async def _produce_batch(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:
     info = await cluster.topic(tp.topic)
     data = apis.TopicProduceData(tp.topic, info.topic_id, [apis.PartitionProduceData(tp.partition, batch)])
     request = apis.ProduceRequest(acks=-1, timeout_ms=int(cluster.request_timeout_s * 1000), topic_data=[data])
-    answer = cast(apis.ProduceResponse, await cluster.call(PRODUCE, request, node=cluster.metadata.leader(*tp)))
+    answer = cast(apis.ProduceResponse, await cluster.call(PRODUCE, request, node=cluster.metadata.leader_id(*tp)))
     result = answer.responses[0].partition_responses[0]
     if result.error_code:
         refused = for_code(result.error_code)(

@@ -20,7 +20,7 @@ from logeion.client.admin.copies import supports_record_copy, wait_for_mark_remo
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import needs_permission
+from logeion.client.permissions import name_permission_on_denial
 from logeion.client.positions import TopicPartition
 from logeion.log.config import TIERED, VALIDATION_CONFIGS, is_true
 from logeion.wire import apis
@@ -129,7 +129,7 @@ class Restore:
 
         ``largest`` has the size of each topic's largest record.
         """
-        await shared.write_settings(self._admin, self._shared)
+        await shared.restore_broker_settings(self._admin, self._shared)
         # The schemas come first, so that each restored record can be read at once. Checkpoints name other topics.
         comes_last = self._processors.has_checkpoints
         for topic in sorted(self._topics, key=lambda topic: (topic.name != SCHEMAS_TOPIC, comes_last(topic))):
@@ -157,7 +157,7 @@ class Restore:
 
         async def send_create_topics() -> dict[str, str]:
             answer = cast(apis.CreateTopicsResponse, await self._admin.call(CREATE_TOPICS, request))
-            with needs_permission("CREATE", topic=answer.topics[0].name):
+            with name_permission_on_denial("CREATE", topic=answer.topics[0].name):
                 return {config.name: config.value or "" for config in result_or_raise(answer.topics[0]).configs or ()}
 
         settings = await self._cluster.retrying(send_create_topics, what=f"the settings of {topic.name}")
@@ -186,7 +186,7 @@ class Restore:
             refills = await self._restore_records(topic, limit, SourceCluster(self._cluster, [info]), here | filling)
             self._processors.on_topic_restored(name, info.topic_id, refills)
             await self._commit_group_offsets(topic, refills)
-            await queues.restore_progress(
+            await queues.restore_share_group_progress(
                 self._cluster, name, topic.queues, [refill.translate_offset for refill in refills]
             )
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
@@ -210,7 +210,7 @@ class Restore:
             marks[queue.partition].update(queues.offsets_to_translate(queue))
         refills = [
             Refill(
-                archive.records_file(self._folder, topic.number, index),
+                archive.records_file_path(self._folder, topic.number, index),
                 saved,
                 marks[index] | self._processors.resume_offsets(topic, index),
                 self._processors.translate_checkpoint(topic, index),
@@ -230,7 +230,7 @@ class Restore:
                     backlog = Backlog(target, tp, int(settings["segment.bytes"])) if tiered else None
                     await refills[index].copy_keeping_offsets(self._cluster, tp, limit, advance_progress, backlog)
                 else:
-                    await refills[index].produce(self._cluster, tp, producer, limit, advance_progress)
+                    await refills[index].produce_saved_records(self._cluster, tp, producer, limit, advance_progress)
 
             await for_each_concurrently(range(len(refills)), restore_partition)
         return refills
@@ -248,7 +248,7 @@ class Restore:
 
 def _print_restored_topic(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:
     records = format_count(sum(refill.count for refill in refills), "record")
-    offsets = "new offsets" if any(refill.renumbered for refill in refills) else "the same offsets"
+    offsets = "new offsets" if any(refill.is_renumbered for refill in refills) else "the same offsets"
     groups = format_count(len({offset.group for offset in topic.offsets}), "group")
     if topic.queues:
         groups += f", {format_count(len({saved.group for saved in topic.queues}), 'queue')}"

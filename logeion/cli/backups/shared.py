@@ -19,7 +19,7 @@ from logeion.client.admin.admin import (
 from logeion.client.errors import error_from_code
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
-from logeion.client.permissions import add_missing_permission, needs_permission
+from logeion.client.permissions import add_missing_permission, name_permission_on_denial
 from logeion.log.config import BROKER_NAMES
 from logeion.wire import apis
 from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError, for_code
@@ -47,7 +47,7 @@ async def fetch_cluster_wide_state(cluster: Cluster) -> Shared:
     )
 
 
-async def all_topics(cluster: Cluster) -> list[TopicInfo]:
+async def list_non_internal_topics(cluster: Cluster) -> list[TopicInfo]:
     """The topics that are not internal. Raises CliError if ACLs hide one of them."""
     admin = Admin(cluster)
     before = set(await _list_if_supported(_list_config_resources(admin, TOPIC_RESOURCE)))
@@ -79,7 +79,7 @@ async def fetch_config_overrides(admin: Admin, kind: int, name: str) -> SavedSet
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
     assert isinstance(answer, apis.DescribeConfigsResponse)
-    with needs_permission("DESCRIBE_CONFIGS", topic=name, group=name):
+    with name_permission_on_denial("DESCRIBE_CONFIGS", topic=name, group=name):
         own = [
             config for config in result_or_raise(answer.results[0]).configs if config.config_source == OWN_SOURCE[kind]
         ]
@@ -89,8 +89,8 @@ async def fetch_config_overrides(admin: Admin, kind: int, name: str) -> SavedSet
 
 async def check_restorable(admin: Admin, saved: Shared) -> None:
     """Raises an error if the cluster would refuse the settings, or has no authorizer for the ACLs."""
-    await write_settings(admin, saved, validate_only=True)
-    await _check_defaults(admin, saved)
+    await restore_broker_settings(admin, saved, validate_only=True)
+    await _check_defaults_are_safe(admin, saved)
     if saved.acls:
         try:
             await admin.acls(resource="cluster")
@@ -100,7 +100,7 @@ async def check_restorable(admin: Admin, saved: Shared) -> None:
             ) from error
 
 
-async def _check_defaults(admin: Admin, saved: Shared) -> None:
+async def _check_defaults_are_safe(admin: Admin, saved: Shared) -> None:
     """A default such as log.retention.ms could delete records of the topics that the cluster has already."""
     wanted = next((setting.values for setting in saved.settings if setting.kind == BROKER_RESOURCE), {})
     if wanted and any(not topic.internal for topic in await admin.topics()):
@@ -110,7 +110,7 @@ async def _check_defaults(admin: Admin, saved: Shared) -> None:
                 raise CliError(f"the saved {key}={wanted[key]} would change existing topics", "add --skip settings")
 
 
-async def write_settings(admin: Admin, saved: Shared, *, validate_only: bool = False) -> None:
+async def restore_broker_settings(admin: Admin, saved: Shared, *, validate_only: bool = False) -> None:
     """Sets the saved settings. Other settings stay as they are."""
     for setting in saved.settings:
         changes = [apis.IncrementalAlterableConfig(key, SET, value) for key, value in setting.values.items()]
@@ -122,7 +122,7 @@ async def write_settings(admin: Admin, saved: Shared, *, validate_only: bool = F
             raise add_config_permission_hint(for_code(code)(answer.responses[0].error_message or ""), resource)
 
 
-async def new_users(admin: Admin, saved: Shared) -> list[User]:
+async def find_missing_users(admin: Admin, saved: Shared) -> list[User]:
     """The saved users that the cluster does not have."""
     there = {user.name for user in await admin.users()} if saved.users else set()
     return [user for user in saved.users if user.name not in there]
@@ -130,7 +130,7 @@ async def new_users(admin: Admin, saved: Shared) -> list[User]:
 
 async def restore_users_quotas_acls(admin: Admin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
     """Adds users, quotas and ACLs. Returns the users that are still missing, for lack of a password."""
-    missing = await new_users(admin, saved)
+    missing = await find_missing_users(admin, saved)
     for user in missing:
         if user.name in passwords:
             iterations = max(user.mechanisms.values())

@@ -30,7 +30,7 @@ class SourceCluster:
     async def _find_leader(self, tp: TopicPartition) -> int:
         if (await self.cluster.topic(tp.topic)).topic_id != self._ids[tp.topic]:
             raise CliError(f"the topic {tp.topic} was deleted meanwhile", "run the command again")
-        return self.cluster.metadata.leader(*tp)
+        return self.cluster.metadata.leader_id(*tp)
 
     async def fetch_offsets(
         self, partitions: list[TopicPartition], which: int, *, committed: bool = False
@@ -60,6 +60,6 @@ class SourceCluster:
     ) -> AsyncIterator[tuple[BatchHeader, memoryview, bool]]:
         """The batches between these offsets, and whether a consumer of this isolation level sees each batch."""
         scan = Scan(self.cluster, tp, self._ids[tp.topic], committed=committed)
-        async for header, batch, shown in scan.batches(start, end):
+        async for header, batch, shown in scan.iter_batches(start, end):
             verify_crc(batch, header)
             yield header, batch, shown

@@ -15,15 +15,15 @@ from logeion.cli.kit.common import (
     as_cli_error,
     check_arguments_utf8,
     connection_options,
+    create_cluster_client,
     format_count,
-    new_cluster,
     output_option,
     parse_timestamp_ms,
     print_json,
     translate_file_errors,
 )
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.registry import make_registry_client, registry_option
+from logeion.cli.kit.registry import make_registry_client, registry_url_option
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.user_code import NAMED, import_object
 
@@ -66,7 +66,7 @@ def _parse_time_option(context: click.Context, option: click.Parameter, text: st
     help="Begin the next file after about this number of records.",
 )  # fmt: skip
 @output_option
-@registry_option
+@registry_url_option
 @connection_options
 def export(
     topic: str,
@@ -104,7 +104,7 @@ def export(
     check_arguments_utf8()
     with _translate_client_errors():
         require_pyarrow()
-        from .parquet import write_files
+        from .parquet import write_parquet_files
 
         typed = _build_typed_topic(topic, named, text) if named or raw else None
         with _open_cluster(bootstrap, timeout_s) as (cluster, run):
@@ -120,7 +120,7 @@ def export(
                 skipping = sorted(subjects) if scan.policy == "skip" else None
                 plan = Plan(topic, scan.topic_id, options, [span.start for span in scan.spans], scan.columns, skipping)
                 missing = target.begin_export(plan, scan.spans, lambda: run(_fetch_source_topic_id(cluster, topic)))
-                written = write_files(scan, missing, target, file_records)
+                written = write_parquet_files(scan, missing, target, file_records)
     if written.undecoded:
         fate = "the column _error says why" if scan.policy == "keep" else "no file has them"
         print_err(f"note: {format_count(written.undecoded, 'record')} cannot be decoded; {fate}")
@@ -167,7 +167,7 @@ def _open_cluster(bootstrap: str, timeout_s: float) -> Iterator[tuple[Cluster, R
     import asyncio
 
     with asyncio.Runner() as runner:
-        cluster = new_cluster(bootstrap, timeout_s)
+        cluster = create_cluster_client(bootstrap, timeout_s)
         make_registry_client(cluster)  # gives the cluster the registry's settings
         try:
             runner.run(cluster.start())

@@ -71,7 +71,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")
         return msgspec.structs.replace(self, columns=now.columns)
 
-    def missing_spans(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
+    def unexported_offset_spans(self, now: Iterable[Span], files: Iterable[Span]) -> list[Span]:
         """The offsets from the plan's starts to the ends of ``now`` that no file has. Raises CliError."""
         ends = {span.partition: span.end for span in now}
         # A partition that was added later begins at 0.
@@ -116,7 +116,7 @@ class Folder:
         if PLAN not in names and names - {LOCK, f"{PLAN}.tmp"}:
             raise CliError(f"{self._path} is not empty, and has no {PLAN}", NEW_FOLDER)
         try:
-            lock = self._files.lock(str(self._path / LOCK))
+            lock = self._files.acquire_file_lock(str(self._path / LOCK))
         except BlockingIOError:
             raise CliError(f"another export is writing into {self._path}", "wait for its end") from None
         try:
@@ -146,7 +146,7 @@ class Folder:
             plan = before.merge_later_run(now)
         elif before is not None and (before.topic_id, before.options) == (now.topic_id, now.options):
             plan = msgspec.structs.replace(plan, starts=before.starts)  # no file binds the columns yet
-        missing = plan.missing_spans(spans, files)
+        missing = plan.unexported_offset_spans(spans, files)
         if plan != stored:
             if before is not None and files and plan.columns != before.columns:
                 print_err(

@@ -30,10 +30,10 @@ class Written(msgspec.Struct):
     undecoded: int = 0
 
 
-def write_files(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int) -> Written:
+def write_parquet_files(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int) -> Written:
     """Writes files that cover these spans without a gap. Raises OSError, and what the scan raises."""
     written, without_rows = Written(), io.BytesIO()
-    _write_file(without_rows, scan.schema, iter(()), file_records)
+    _write_parquet_file(without_rows, scan.schema, iter(()), file_records)
     folder.write_schema_file(without_rows.getvalue())
 
     def scan_span(span: Span) -> Iterator[Piece]:
@@ -53,7 +53,7 @@ def write_files(scan: TopicScan, spans: list[Span], folder: Folder, file_records
                 while start < span.end:
                     undecoded_before = written.undecoded
                     with folder.unfinished.open("wb") as file:
-                        end = _write_file(file, scan.schema, pieces, file_records)
+                        end = _write_parquet_file(file, scan.schema, pieces, file_records)
                     folder.commit_file(Span(span.partition, start, end), written.undecoded - undecoded_before)
                     written.files += 1
                     start = end
@@ -64,7 +64,7 @@ def write_files(scan: TopicScan, spans: list[Span], folder: Folder, file_records
     return written
 
 
-def _write_file(file: Any, schema: Any, pieces: Iterator[Piece], most: int) -> int:
+def _write_parquet_file(file: Any, schema: Any, pieces: Iterator[Piece], most: int) -> int:
     """Takes pieces until the file is full. Returns the end of the last piece."""
     group: list[Any] = []
     end = rows = size = group_start = 0

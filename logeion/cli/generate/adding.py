@@ -11,7 +11,7 @@ from pathlib import Path
 
 from logeion.actors.settings.addresses import advertised_host_port, format_address, parse_address
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.loading import load_config
 from logeion.addresses import canonical_host
 from logeion.cli.generate import layout
 from logeion.cli.generate.secured import CERTS, issue_node_certificates
@@ -63,7 +63,7 @@ def _load_node_configs(out: Path, marker: str) -> dict[int, Config]:
         hint = "name the cluster's folder with --out, and use the command that wrote it"
         raise CliError(f"{out} has no {missing}", hint, NOT_FOUND)
     try:
-        return {node: load(path).config for node, path in paths.items()}
+        return {node: load_config(path).config for node, path in paths.items()}
     except ConfigError as error:
         raise CliError(str(error), "correct the file") from error
 
@@ -104,7 +104,7 @@ def _check_next_node_settings(settings: str, node: int, host: str, model: Path) 
     with tempfile.TemporaryDirectory() as scratch:
         path = Path(scratch) / "node.toml"
         path.write_text(settings, encoding="utf-8")
-        config = load(path).config
+        config = load_config(path).config
     named_hosts = {config.cluster_address()[0], parse_address(advertised_host_port(config.listeners), 0)[0]}
     if config.node.id != node or named_hosts != {host}:
         raise CliError(f"the id and the addresses in {model} are not in their generated form", _BY_HAND)
@@ -115,7 +115,7 @@ def _add_node_to_shared_files(out: Path, node: int, host: str, port: int, listed
     edited = {}
     if (path := out / "inventory.ini").exists():
         edited[path] = _insert_after_last_match(
-            path, _read_utf8(path), r"logeion_node=\d+.*\n", layout.inventory_row(node, host)
+            path, _read_utf8(path), r"logeion_node=\d+.*\n", layout.ansible_inventory_line(node, host)
         )
     for path in filter(Path.exists, (out / "admin.properties", out / "client.properties") if listed else ()):
         # The profiles must still reach the cluster after its first hosts are replaced.

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import click
 
-from logeion.addresses import is_host
+from logeion.addresses import is_valid_host
 from logeion.certificates import AUTHORITY_DAYS, DAYS, LOOPBACK, Authority, cert_and_key_paths
 from logeion.cli.kit.common import CliError, print_table
 from logeion.cli.kit.paths import UserPath
@@ -91,7 +91,7 @@ def _parse_node_option(number: int, text: str) -> list[Wanted]:
         number, text = int(numbered[1]), numbered[2]
     hosts = tuple(host.strip() for host in text.split(","))
     for host in hosts:
-        if not is_host(host.removeprefix("*.")):
+        if not is_valid_host(host.removeprefix("*.")):
             raise click.BadParameter(f"{host!r} is no host name or address without a port", param_hint="--node")
     return node_cert_specs(number, hosts)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from logeion.actors.settings.addresses import format_address, is_wildcard_host
-from logeion.addresses import canonical_host, is_host
+from logeion.addresses import canonical_host, is_valid_host
 from logeion.cli.generate import layout
 from logeion.cli.generate.adding import add_host
 from logeion.cli.generate.job_unit import OrJob
@@ -26,7 +26,7 @@ BUILD_WHEEL = "LOGEION_BUILD=compiled pip wheel --no-deps"
 
 def _validate_hosts(context: click.Context, parameter: click.Parameter, hosts: tuple[str, ...]) -> tuple[str, ...]:
     for host in hosts:
-        if is_wildcard_host(host) or not is_host(host) or "%" in host:
+        if is_wildcard_host(host) or not is_valid_host(host) or "%" in host:
             raise click.BadParameter(f"{host!r} is not the name or address of a host, without a port")
         if [canonical_host(other) for other in hosts].count(canonical_host(host)) > 1:
             raise click.BadParameter(f"{host} is named twice")
@@ -37,7 +37,7 @@ def _validate_hosts(context: click.Context, parameter: click.Parameter, hosts: t
 
 _hosts = click.argument("hosts", nargs=-1, required=True, callback=_validate_hosts)
 _add_option = click.option("--add", is_flag=True, is_eager=True, help="Add one host to the cluster in the folder.")
-_OPTIONS = (layout.secure_option, _add_option, layout.out_option, layout.registry_option)
+_OPTIONS = (layout.secure_option, _add_option, layout.out_option, layout.registry_port_option)
 
 
 def _deploy_options(command: F) -> F:
@@ -77,7 +77,7 @@ def ansible(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
     if add:
         nodes = _add_one_host(out, hosts, "inventory.ini", secure, registry_port)
     else:
-        rows = [layout.inventory_row(node, host) for node, host in enumerate(hosts, 1)]
+        rows = [layout.ansible_inventory_line(node, host) for node, host in enumerate(hosts, 1)]
         more = {"inventory.ini": "".join(["[logeion]\n", *rows]), "playbook.yml": render_template("playbook.yml")}
         nodes = _write_cluster_folder(
             out, hosts, secure, _render_systemd_files(out, hosts, secure, registry_port) | more

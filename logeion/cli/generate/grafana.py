@@ -91,13 +91,13 @@ def build_dashboard() -> dict[str, Any]:
     for number, (title, query, bad) in enumerate(FIGURES):
         steps: list[object] = [{"color": "green", "value": None}, {"color": "red", "value": 1}]
         colors = {"thresholds": {"mode": "absolute", "steps": steps[: 1 + bad]}}
-        panels.append(_panel_layout("stat", title, 4 * number, 0, 4, 4) | _panel_query(query, colors))
+        panels.append(_panel_layout("stat", title, 4 * number, 0, 4, 4) | _panel_query_fields(query, colors))
     y = 4
     for row, charts in CHARTS.items():
         panels.append(_panel_layout("row", row, 0, y, 24, 1))
         for number, (title, unit, query) in enumerate(charts):
             place = _panel_layout("timeseries", title, number % 3 * 8, y + 1 + number // 3 * 8, 8, 8)
-            panels.append(place | _panel_query(query, {"unit": unit, "min": 0}))
+            panels.append(place | _panel_query_fields(query, {"unit": unit, "min": 0}))
         y += 1 + len(charts) // 3 * 8
     jobs = {
         "name": "job",
@@ -124,7 +124,7 @@ def _panel_layout(kind: str, title: str, x: int, y: int, width: int, height: int
     return {"type": kind, "title": title, "gridPos": {"x": x, "y": y, "w": width, "h": height}}
 
 
-def _panel_query(query: str, defaults: object) -> dict[str, Any]:
+def _panel_query_fields(query: str, defaults: object) -> dict[str, Any]:
     label = re.search(r"by \((\w+)", query)
     target = {
         "refId": "A",

@@ -11,8 +11,8 @@ from typing import Any
 
 import click
 
-from logeion.cli.jobs.directory import path_via_symlinks, working_directory
-from logeion.cli.jobs.run import SETTINGS, instance_limit, resolve_executable, run_options
+from logeion.cli.jobs.directory import logical_working_directory, path_via_symlinks
+from logeion.cli.jobs.run import SETTINGS, resolve_executable, resolve_max_instances, run_options
 from logeion.cli.kit import profiles
 from logeion.cli.kit.terminal import print_err, print_out
 
@@ -38,16 +38,16 @@ def run(user: str | None, name: str, command: tuple[str, ...], bootstrap: str, *
     user = user or name
     if not re.fullmatch(r"[A-Za-z_][\w.-]{0,30}", user, re.ASCII):
         raise click.UsageError(f"{user!r} cannot be the name of a system user: name one with --user")
-    folder = options["chdir"] = working_directory(options["chdir"])
+    folder = options["chdir"] = logical_working_directory(options["chdir"])
     directory = str(folder)
     if not directory.isprintable() or directory.endswith((" ", "\\")):
         raise click.UsageError(f"a unit cannot name the working directory {directory!r}")
-    options["max_instances"] = instance_limit(options)
+    options["max_instances"] = resolve_max_instances(options)
     options["state_dir"] = os.path.abspath(options["state_dir"] or f"/var/lib/logeion-jobs/{name}")
     if profiles.current_profile().remembered:
         raise click.UsageError("the profile in use is yours: name the program's own profile with --profile")
     if source := profiles.current_profile().source:
-        options["profile"] = os.path.abspath(profiles.path_of(source))
+        options["profile"] = os.path.abspath(profiles.profile_path(source))
     words = [
         path_via_symlinks(sys.executable, folder),
         "-m",

@@ -46,22 +46,22 @@ class Cluster:
     registry_port: int | None
 
     @property
-    def subdomain(self) -> str:
+    def headless_service_domain(self) -> str:
         """The headless service, under which each pod has its name."""
         return f"{self.name}-nodes.{self.namespace}.svc.{self.cluster_domain}"
 
     @property
     def hosts(self) -> list[str]:
-        return [f"{self.name}-{node}.{self.subdomain}" for node in range(1, self.replicas + 1)]
+        return [f"{self.name}-{node}.{self.headless_service_domain}" for node in range(1, self.replicas + 1)]
 
     @property
-    def service_names(self) -> list[str]:
+    def service_dns_names(self) -> list[str]:
         """Each way in which a pod can name the two services."""
         endings = ("", f".{self.namespace}", f".{self.namespace}.svc", f".{self.namespace}.svc.{self.cluster_domain}")
         return [service + ending for service in (self.name, f"{self.name}-nodes") for ending in endings]
 
     @property
-    def labels(self) -> str:
+    def labels_yaml(self) -> str:
         return f'{{app.kubernetes.io/name: logeion, app.kubernetes.io/instance: "{self.name}"}}'
 
     @property
@@ -74,12 +74,12 @@ class Cluster:
 
 
 def _regex_validator(pattern: str, wanted: str) -> Callable[[click.Context, click.Parameter, str | None], str | None]:
-    def check(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
+    def validate_against_pattern(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
         if text is not None and not re.fullmatch(pattern, text, re.ASCII):
             raise click.BadParameter(f"{text!r}: use {wanted}")
         return text
 
-    return check
+    return validate_against_pattern
 
 
 @click.command()
@@ -113,7 +113,7 @@ def _regex_validator(pattern: str, wanted: str) -> Callable[[click.Context, clic
     callback=_regex_validator(rf"(?!(.*\.)?\d+$){_DOTTED}", "a lowercase DNS name without a final dot"),
 )  # fmt: skip
 @layout.out_option
-@layout.registry_option
+@layout.registry_port_option
 def kubernetes(out: Path, **options: Any) -> None:
     """Write a StatefulSet with its services, disruption budget, settings and secrets.
 
@@ -139,7 +139,7 @@ def kubernetes(out: Path, **options: Any) -> None:
     )
     if cluster.secure:
         # All pods mount the same secret. Loopback is for `kubectl port-forward`.
-        names = [f"*.{cluster.subdomain}", *cluster.service_names, *LOOPBACK]
+        names = [f"*.{cluster.headless_service_domain}", *cluster.service_dns_names, *LOOPBACK]
         issue_node_certificates(out, {1: names})
         texts["kustomization.yaml"] += (
             f"  # For Prometheus.\n  - name: {cluster.name}-metrics\n    options: {{disableNameSuffixHash: true}}\n"
@@ -157,7 +157,7 @@ def _render_plaintext_files(cluster: Cluster) -> tuple[dict[str, str], list[str]
         "node-1.toml"
     ]
     http = '\n[http]\n# Probes come from outside the pod.\nbind = ["0.0.0.0"]\n'
-    http += f'token_file = "admin.token"\nhosts = {json.dumps(cluster.service_names)}\n'
+    http += f'token_file = "admin.token"\nhosts = {json.dumps(cluster.service_dns_names)}\n'
     texts = {
         "node.toml": _settings_for_all_pods(first) + http,
         "client.properties": f"bootstrap.servers={cluster.bootstrap_servers}\n",
@@ -191,10 +191,10 @@ def _render_manifest(cluster: Cluster) -> str:
     text = render_template(
         "kubernetes.yaml",
         **vars(cluster),
-        labels=cluster.labels,
+        labels=cluster.labels_yaml,
         requests="{cpu: 100m, memory: 512Mi}" if cluster.replicas == 1 else '{cpu: "1", memory: 1Gi}',
         min_ready_s=0 if cluster.replicas == 1 else 30,
-        subdomain=cluster.subdomain,
+        subdomain=cluster.headless_service_domain,
         scheme="HTTPS" if cluster.secure else "HTTP",
         kafka_port=cluster.kafka_port,
         cluster_port=CLUSTER_PORT,
@@ -213,12 +213,12 @@ def _render_pod_monitor(cluster: Cluster) -> str:
             f"  credentials: {{name: {cluster.name}-metrics, key: {tokens.READ}}}",
             "tlsConfig:",
             "  # Prometheus connects to a pod's address, which the certificate does not have.",
-            f"  serverName: {cluster.subdomain}",
+            f"  serverName: {cluster.headless_service_domain}",
             "  ca:",
             f"    secret: {{name: {cluster.name}-metrics, key: ca.pem}}",
         )
     connection = textwrap.indent("\n".join(lines), " " * 6)
-    return render_template("podmonitor.yaml", **vars(cluster), labels=cluster.labels, connection=connection)
+    return render_template("podmonitor.yaml", **vars(cluster), labels=cluster.labels_yaml, connection=connection)
 
 
 def _print_next_steps(cluster: Cluster, out: Path) -> None:
@@ -230,7 +230,7 @@ def _print_next_steps(cluster: Cluster, out: Path) -> None:
     print_out(f"  kubectl apply -k {shlex.quote(str(out))}")
     print_out(f"  {kubectl} rollout status statefulset/{cluster.name}")
     print_out(f"  {kubectl} exec {cluster.name}-1 -- logeion cluster health")
-    print_out(f"Clients in Kubernetes connect to {cluster.subdomain}:{cluster.kafka_port}.")
+    print_out(f"Clients in Kubernetes connect to {cluster.headless_service_domain}:{cluster.kafka_port}.")
     if cluster.secure:
         print_out(
             f"They trust {out / CERTS / 'ca.pem'}. The password of the user admin is in {out / 'admin.properties'}."

@@ -35,7 +35,7 @@ def out_option(command: F) -> F:
     return click.option("--out", default="deploy", show_default=True, type=path, help="The cluster's folder.")(command)
 
 
-def registry_option(command: F) -> F:
+def registry_port_option(command: F) -> F:
     """Adds ``--registry-port``."""
     what = "Run the schema registry at this port, such as 8081."
     return click.option("--registry-port", type=click.IntRange(1024, 65_000), help=what)(command)
@@ -68,7 +68,7 @@ def render_node_settings(
     }
 
 
-def inventory_row(node: int, host: str) -> str:
+def ansible_inventory_line(node: int, host: str) -> str:
     """A host's line in Ansible's inventory."""
     return f"node-{node} ansible_host={host} logeion_node={node}\n"
 

@@ -11,7 +11,7 @@ from pathlib import Path
 SEARCHED = ("PATH", "PYTHONPATH", "VIRTUAL_ENV")
 
 
-def working_directory(given: Path | None) -> Path:
+def logical_working_directory(given: Path | None) -> Path:
     """``given``, or else this process's directory, as the shell would name it."""
     wanted = given or Path()
     named = Path(os.path.normpath(os.environ.get("PWD", "") / wanted))

@@ -23,7 +23,7 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_with_cluster_client,
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
@@ -90,20 +90,20 @@ def ls(name: str | None, output: str, bootstrap: str, timeout_s: float) -> None:
                     found.append(await topics.fetch_job_status())
         return found
 
-    jobs = run_client(bootstrap, timeout_s, fetch_programs)
+    jobs = run_with_cluster_client(bootstrap, timeout_s, fetch_programs)
     if output == "json":
         print_json(msgspec.to_builtins(jobs[0] if name else jobs))
     elif name:
         rows = [row for runner in jobs[0].runners for row in _instance_rows(name, runner)]
-        _print_rows(["instance", "state", "pid", "restarts", "last-error"], rows)
+        _print_table_with_metrics(["instance", "state", "pid", "restarts", "last-error"], rows)
         if jobs[0].problem:
             print_out(f"problem: {jobs[0].problem}")
     else:
         rows = [(_job_row(found), found.figures) for found in jobs]
-        _print_rows(["program", "state", "hosts", "running", "restarts", "problem"], rows)
+        _print_table_with_metrics(["program", "state", "hosts", "running", "restarts", "problem"], rows)
 
 
-def _print_rows(heads: list[str], rows: list[Row]) -> None:
+def _print_table_with_metrics(heads: list[str], rows: list[Row]) -> None:
     """The figures that any row has stand before the last column, which is free text."""
     shown = {head: cell for head, cell in FIGURES.items() if any(its and cell(its) is not None for _, its in rows)}
     print_table(
@@ -145,7 +145,7 @@ def _run_with_live_runners(
         async with _open_job_topics(cluster, name) as topics:
             await work(topics, [runner for runner in (await topics.fetch_job_status()).runners if runner.alive])
 
-    run_client(bootstrap, timeout_s, open_topics_and_run)
+    run_with_cluster_client(bootstrap, timeout_s, open_topics_and_run)
 
 
 async def _wait_for_runner_status(
@@ -154,7 +154,10 @@ async def _wait_for_runner_status(
     """The first report of this runner that says ``done``. Raises CliError."""
     began = time.monotonic()
     while True:
-        now = next((other for other in (await topics.fetch_job_status()).runners if other.key == runner.key), None)
+        now = next(
+            (other for other in (await topics.fetch_job_status()).runners if other.record_key == runner.record_key),
+            None,
+        )
         if now is not None and done(now):
             return now
         if now is None or not now.alive:
@@ -182,7 +185,7 @@ def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> No
 
     async def restart_on_host(topics: JobTopics, runner: RunnerStatus) -> None:
         number = runner.restart + 1
-        await topics.publish_order(Restart(runner.host, runner.run, number))
+        await topics.publish_runner_command(Restart(runner.host, runner.run, number))
         await _wait_for_runner_status(topics, runner, timeout_s, lambda now: now.restart >= number)
         # The runner has its own limits for each instance.
         after = await _wait_for_runner_status(topics, runner, None, lambda now: not now.restarting)
@@ -207,13 +210,13 @@ def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> No
     _run_with_live_runners(name, bootstrap, timeout_s, restart_runners)
 
 
-def _set_paused(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
+def _pause_or_resume_program(name: str, paused: bool, bootstrap: str, timeout_s: float) -> None:
     def has_reached_state(now: RunnerStatus) -> bool:
         busy = any(instance.state in ("waiting", "starting", "running", "stopping") for instance in now.instances)
         return now.state == "paused" and not busy if paused else now.state == "running"
 
     async def send_and_wait(topics: JobTopics, runners: list[RunnerStatus]) -> None:
-        await topics.publish_order(Pause(paused))
+        await topics.publish_runner_command(Pause(paused))
         for runner in runners:
             await _wait_for_runner_status(topics, runner, timeout_s, has_reached_state)
         print_out(f"{'paused' if paused else 'resumed'} {name} on {format_count(len(runners), 'host')}")
@@ -226,7 +229,7 @@ def _set_paused(name: str, paused: bool, bootstrap: str, timeout_s: float) -> No
 @connection_options
 def pause(name: str, bootstrap: str, timeout_s: float) -> None:
     """Stop all instances until `program resume`. A runner that starts meanwhile is paused too."""
-    _set_paused(name, True, bootstrap, timeout_s)
+    _pause_or_resume_program(name, True, bootstrap, timeout_s)
 
 
 @program.command()
@@ -234,7 +237,7 @@ def pause(name: str, bootstrap: str, timeout_s: float) -> None:
 @connection_options
 def resume(name: str, bootstrap: str, timeout_s: float) -> None:
     """Start the instances of a paused program."""
-    _set_paused(name, False, bootstrap, timeout_s)
+    _pause_or_resume_program(name, False, bootstrap, timeout_s)
 
 
 @program.command()
@@ -249,7 +252,7 @@ def scale(name: str, instances: int, bootstrap: str, timeout_s: float) -> None:
             if instances > runner.most:
                 message = f"the runner on {runner.host} allows at most {format_count(runner.most, 'instance')}"
                 raise CliError(message, f"start `logeion run` with --max-instances {instances}", USAGE)
-        await topics.publish_order(Scale(instances, sorted({runner.given for runner in runners})))
+        await topics.publish_runner_command(Scale(instances, sorted({runner.given for runner in runners})))
         for runner in runners:
             await _wait_for_runner_status(
                 topics, runner, timeout_s, lambda now: now.wanted == len(now.instances) == instances

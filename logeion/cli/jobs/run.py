@@ -13,9 +13,9 @@ from typing import Any
 
 import click
 
-from logeion.cli.jobs.directory import environment_for_directory, path_via_symlinks, working_directory
+from logeion.cli.jobs.directory import environment_for_directory, logical_working_directory, path_via_symlinks
 from logeion.cli.jobs.instrumented import instance_environment
-from logeion.cli.kit.common import CliError, F, check_platform_supported, connection_options, new_cluster
+from logeion.cli.kit.common import CliError, F, check_platform_supported, connection_options, create_cluster_client
 from logeion.cli.kit.paths import UserPath, expand_user_path
 from logeion.cli.kit.units import Duration, Size
 from logeion.console.jobs import INSTANCES_MAX, NAME
@@ -78,7 +78,7 @@ def run_options(command: F) -> F:
     return command
 
 
-def instance_limit(options: dict[str, Any]) -> int:
+def resolve_max_instances(options: dict[str, Any]) -> int:
     """The limit of ``program scale``. Raises a usage error."""
     most: int = options["max_instances"] or options["instances"]
     if most < options["instances"]:
@@ -102,10 +102,10 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     exits with 0 has finished. Run the same command on more hosts, and control them all with `logeion program`.
     """
     check_platform_supported()
-    directory = working_directory(options["chdir"])
+    directory = logical_working_directory(options["chdir"])
     # Taken before the imports below, which add variables of their own.
     environment = environment_for_directory(directory, instance_environment())
-    most = instance_limit(options)
+    most = resolve_max_instances(options)
     resolve_executable(command, directory)
 
     from logeion.actors.tree.claim import StartError
@@ -117,7 +117,7 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
 
     try:
         # This only checks the address and the profile. The Agent connects, and waits for a cluster that is down.
-        cluster = new_cluster(bootstrap, 0)
+        cluster = create_cluster_client(bootstrap, 0)
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     host = options["host"] or "-".join(NAME.findall(socket.gethostname()))[:100] or "host"

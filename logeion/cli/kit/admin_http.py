@@ -20,7 +20,7 @@ from logeion.cli.kit.common import (
     TIMEOUT,
     USAGE,
     CliError,
-    run_client,
+    run_with_cluster_client,
 )
 from logeion.console import http_client, tokens
 
@@ -72,9 +72,13 @@ class AdminNode:
             message = f"node {self.node} at {self._broker_host} has its admin HTTP at {self.url}"
             raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
         try:
-            tls = self._profile.security(security_protocol="SSL").tls if self.url.startswith("https:") else None
+            tls = (
+                self._profile.build_security_config(security_protocol="SSL").current_tls_context
+                if self.url.startswith("https:")
+                else None
+            )
             limit_s = timeout_s or self._timeout_s
-            answer = http_client.request(self._address, path, limit_s, body=body, token=token, tls=tls)
+            answer = http_client.send_http_request(self._address, path, limit_s, body=body, token=token, tls=tls)
         except ssl.SSLCertVerificationError as cause:
             message = f"the certificate of the admin HTTP at {self.url} is not trusted: {cause.verify_message}"
             hint = "check ssl.ca.location in the profile, and the names and dates of the node's http.cert_file"
@@ -91,7 +95,7 @@ class AdminNode:
 
     def _find_admin_token(self) -> str:
         given = (os.environ.get(tokens.ENVIRONMENT) or self._profile.admin_token).strip()
-        token = given or (self._data_dir and tokens.find_token(self._data_dir, self._host, self._port))
+        token = given or (self._data_dir and tokens.find_admin_token(self._data_dir, self._host, self._port))
         if not (token.isascii() and token.isprintable()):
             raise CliError("the admin token has characters that no token has", _NO_TOKEN, USAGE)
         return token
@@ -115,7 +119,7 @@ def _is_local_host(host: str) -> bool:
     return False
 
 
-def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> list[AdminNode]:
+def discover_admin_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> list[AdminNode]:
     """The admin HTTP of each broker that answers, by node id. Raises CliError if there is none.
 
     After the first broker has answered, the others have ``patience_s``.
@@ -158,4 +162,4 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
         # A broker's refusal says more than a failed connection.
         return found or [min(done, key=lambda task: isinstance(task.exception(), ClientError)).result()]
 
-    return run_client(bootstrap, timeout_s, query_all_brokers)
+    return run_with_cluster_client(bootstrap, timeout_s, query_all_brokers)

@@ -14,16 +14,16 @@ import click
 from click.core import ParameterSource
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.hints import format_cli_command, hint_for, hint_for_no_connection
+from logeion.cli.kit.hints import format_cli_command, hint_for_error, hint_for_no_connection
 from logeion.cli.kit.terminal import (
     escape_to_single_line,
     exit_discarding_stdout,
-    guard_stdout,
     print_err,
     print_json_text,
     print_out,
     stdin_is_terminal,
     stdout_is_terminal,
+    translate_stdout_errors,
 )
 from logeion.profile_files import MISTAKEN_VARIABLES
 from logeion.spelling import parse_key_value_pairs
@@ -79,7 +79,7 @@ def check_platform_supported() -> None:
         )
 
 
-def load_build() -> None:
+def load_compiled_or_plain_build() -> None:
     """Chooses the compiled or the plain build. Comes before a node's modules are imported. Raises CliError."""
     from logeion import builds
 
@@ -103,7 +103,7 @@ def _resolve_bootstrap_option(context: click.Context, option: click.Parameter, t
         profiles.fall_back_to_active(context, "" if source is ParameterSource.DEFAULT else text)
     if not context.resilient_parsing and source is not ParameterSource.COMMANDLINE:
         profile = profiles.current_profile()
-        profile.check_address()
+        profile.check_bootstrap_address()
         if (profile.remembered or not profile.bootstrap) and source is ParameterSource.DEFAULT:
             for name in filter(os.environ.get, MISTAKEN_VARIABLES):
                 raise click.UsageError(f"{name} in the environment is not read: call it LOGEION_BOOTSTRAP, or add -b")
@@ -165,7 +165,7 @@ def print_target_cluster() -> None:
         )
 
 
-def confirm(question: str, yes: bool, *, unattended: bool) -> None:
+def confirm_or_abort(question: str, yes: bool, *, unattended: bool) -> None:
     """Names the cluster, and asks unless ``yes`` is set. Raises click.Abort or a usage error without a confirmation.
 
     If stdin is not a terminal, ``unattended`` continues without asking; otherwise the answer is read from stdin.
@@ -185,7 +185,7 @@ def confirm(question: str, yes: bool, *, unattended: bool) -> None:
         raise click.UsageError(f"{question} This needs a confirmation: add --yes")
 
 
-def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
+def create_cluster_client(bootstrap: str, timeout_s: float) -> Cluster:
     """A Cluster with the credentials of the command's profile, not connected yet. Raises ConfigError."""
     from logeion.client.net.cluster import Cluster
 
@@ -196,11 +196,11 @@ def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
         request_timeout_s=timeout_s,
         connect_timeout_s=min(5.0, timeout_s),
         deadline_s=timeout_s,
-        security=profile.security(),
+        security=profile.build_security_config(),
     )
 
 
-def run_client(
+def run_with_cluster_client(
     bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]], *, connect: bool = True
 ) -> T:
     """Runs ``work`` with a Cluster, connected unless told otherwise. Turns the client's errors into CliErrors."""
@@ -209,8 +209,8 @@ def run_client(
 
     from logeion.errors import LogeionError
 
-    async def main() -> T:
-        cluster = new_cluster(bootstrap, timeout_s)
+    async def connect_run_and_close() -> T:
+        cluster = create_cluster_client(bootstrap, timeout_s)
         try:
             if connect:
                 await cluster.start()
@@ -219,16 +219,16 @@ def run_client(
             await cluster.close()
 
     try:
-        return asyncio.run(main())
+        return asyncio.run(connect_run_and_close())
     except LogeionError as error:
         raise as_cli_error(error) from error
 
 
-def run_admin(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
-    """``run_client`` with an admin client."""
+def run_with_admin_client(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+    """``run_with_cluster_client`` with an admin client."""
     from logeion.client.admin.admin import Admin
 
-    return run_client(bootstrap, timeout_s, lambda cluster: work(Admin(cluster)))
+    return run_with_cluster_client(bootstrap, timeout_s, lambda cluster: work(Admin(cluster)))
 
 
 def check_arguments_utf8() -> None:
@@ -243,7 +243,7 @@ def check_arguments_utf8() -> None:
                     raise click.UsageError(f"{text!r} is not UTF-8; check the encoding of your terminal") from None
 
 
-def delete_each(
+def delete_each_and_report(
     names: Sequence[str],
     delete: Callable[[Cluster, str], Coroutine[Any, Any, None]],
     output: str,
@@ -272,7 +272,7 @@ def delete_each(
                 print_out(f"deleted {part}{name}")
         return results
 
-    results = run_client(bootstrap, timeout_s, delete_all)
+    results = run_with_cluster_client(bootstrap, timeout_s, delete_all)
     if output == "json":
         print_json([{"name": name, "error": error and error.message} for name, error in results.items()])
     show_errors_raise_last([error for error in results.values() if error is not None])
@@ -290,7 +290,7 @@ def as_cli_error(error: Exception) -> CliError:
     """The CliError, with message, hint and exit code, for an error of the client."""
     from logeion.cli.kit.refusals import add_command_permission
     from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, RegistryError, said
-    from logeion.client.permissions import get_permission
+    from logeion.client.permissions import required_permission_of
     from logeion.errors import KafkaError
 
     code = FAILED
@@ -309,14 +309,14 @@ def as_cli_error(error: Exception) -> CliError:
                 code = TIMEOUT if isinstance(error.__cause__, TimeoutError) else NO_CONNECTION
     elif isinstance(error, KafkaError):
         if error.name not in _OF_MIRRORS or "mirror" not in str(error).split():
-            hint = hint_for(error.name, error.hint)
+            hint = hint_for_error(error.name, error.hint)
         if error.name in _NOT_FOUND:
             code = NOT_FOUND
         elif error.name == "REQUEST_TIMED_OUT":
             code = TIMEOUT
         elif error.name.endswith("AUTHORIZATION_FAILED") or error.name == "SASL_AUTHENTICATION_FAILED":
             code, error = NOT_AUTHORISED, add_command_permission(error)
-    if permission := get_permission(error):
+    if permission := required_permission_of(error):
         hint = f"ask an administrator for `{permission.format_grant_command()}`"
     return CliError(said(error), hint, code)
 
@@ -349,7 +349,7 @@ def print_json(value: object) -> None:
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Prints a table: by rich on a terminal, otherwise as aligned plain text with one line for each row, for grep."""
     texts = [["-" if cell is None else str(cell) for cell in row] for row in rows]
-    with guard_stdout():
+    with translate_stdout_errors():
         if stdout_is_terminal():
             _print_rich_table(columns, [[escape_to_single_line(cell) for cell in row] for row in texts])
             return

@@ -154,11 +154,11 @@ def format_examples(title: str, lines: list[str]) -> str:
     return "\n".join(["\b", f"{title}:", *rows])
 
 
-def add_examples(command: click.Command, path: str) -> None:
+def add_help_examples(command: click.Command, path: str) -> None:
     """Gives the command and its subcommands their examples. A command with an epilog of its own keeps that."""
     lines = [line for line in EXAMPLES.splitlines() if f"{line} ".startswith(f"{path} ")]
     if lines and not command.epilog:
         command.epilog = format_examples("Examples", lines)
     if isinstance(command, click.Group):
         for name, subcommand in command.commands.items():
-            add_examples(subcommand, f"{path} {name}")
+            add_help_examples(subcommand, f"{path} {name}")

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from rich.text import Text
 
-from logeion.cli.kit.screen import text_cell
+from logeion.cli.kit.screen import escaped_text_cell
 from logeion.cli.kit.terminal import escape_to_single_line
 from logeion.console.attention import Finding, format_command
 
@@ -31,12 +31,14 @@ def format_findings(
 
 
 def _format_finding(finding: Finding, options: Sequence[str], width: int, *, brief: bool) -> list[Text]:
-    lines = [text_cell(f"! {finding.title}", "bold red" if finding.level == "error" else "bold yellow")]
+    lines = [escaped_text_cell(f"! {finding.title}", "bold red" if finding.level == "error" else "bold yellow")]
     if not brief:
         wrapped = textwrap.wrap(
             escape_to_single_line(finding.detail), max(WIDTH_MIN, width - 2), break_on_hyphens=False
         )
         lines += (Text(f"  {line}") for line in wrapped)
     if finding.command:
-        lines.append(Text.assemble(("  next: ", "dim"), text_cell(format_command(finding.command, options), "cyan")))
+        lines.append(
+            Text.assemble(("  next: ", "dim"), escaped_text_cell(format_command(finding.command, options), "cyan"))
+        )
     return lines

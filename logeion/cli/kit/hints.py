@@ -42,7 +42,7 @@ HINTS: dict[str, str | tuple[str, str]] = {
 }
 
 
-def hint_for(name: str, otherwise: str) -> str:
+def hint_for_error(name: str, otherwise: str) -> str:
     """The hint for the error of this name, or else ``otherwise``, the error's own hint."""
     found = HINTS.get(name, otherwise)
     return found if isinstance(found, str) else f"`{format_cli_command(found[0])}` {found[1]}"
@@ -50,10 +50,10 @@ def hint_for(name: str, otherwise: str) -> str:
 
 def format_cli_command(command: str) -> str:
     """``logeion COMMAND`` for the same brokers: with -b and --profile if the user gave them."""
-    return shlex.join(["logeion", *command.split(), *cluster_options()])
+    return shlex.join(["logeion", *command.split(), *given_connection_flags()])
 
 
-def cluster_options() -> list[str]:
+def given_connection_flags() -> list[str]:
     """The options by which the user has chosen the cluster."""
     words = []
     if _is_bootstrap_from(ParameterSource.COMMANDLINE):

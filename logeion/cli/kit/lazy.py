@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from logeion.cli.kit.examples import add_examples
+from logeion.cli.kit.examples import add_help_examples
 from logeion.cli.kit.other_words import reject_rpk_command
 
 
@@ -38,7 +38,7 @@ class LazyGroup(click.Group):
         if entry is None:
             return None
         command: click.Command = getattr(importlib.import_module(entry[0]), cmd_name)
-        add_examples(command, cmd_name if ctx.parent is None else f"{self.name} {cmd_name}")
+        add_help_examples(command, cmd_name if ctx.parent is None else f"{self.name} {cmd_name}")
         return command
 
     def resolve_command(

@@ -35,7 +35,7 @@ def closest_name(name: str, names: Iterable[str], alike: float = 0.6) -> str | N
     return by_form[close[0]] if close else None
 
 
-async def _find_topic(cluster: Cluster, name: str) -> TopicInfo:
+async def _fetch_topic_with_retries(cluster: Cluster, name: str) -> TopicInfo:
     """The topic. The command's timeout limits the wait for an answer, and ``NEW_TOPIC_S`` only the retries."""
     from logeion.client import clock
 
@@ -46,7 +46,7 @@ async def _find_topic(cluster: Cluster, name: str) -> TopicInfo:
         await cluster.retrying(lambda: cluster.refresh((name,)), what=f"topic {name!r}")
         retry_until = retry_until or clock.now() + NEW_TOPIC_S
         try:
-            return cluster.metadata.topic(name)
+            return cluster.metadata.require_topic(name)
         except KafkaError as error:
             if not error.retriable or clock.now() >= retry_until:
                 raise
@@ -56,7 +56,7 @@ async def _find_topic(cluster: Cluster, name: str) -> TopicInfo:
 async def require_topic(cluster: Cluster, name: str) -> TopicInfo:
     """The topic. Raises a CliError with the nearest name if it does not exist, KafkaError for other errors."""
     try:
-        return await _find_topic(cluster, name)
+        return await _fetch_topic_with_retries(cluster, name)
     except UnknownTopicOrPartitionError:
         raise await topic_not_found_error(cluster, name) from None
 
@@ -80,19 +80,21 @@ async def topic_not_found_error(cluster: Cluster, name: str) -> CliError:
     )
 
 
-def is_pattern(name: str) -> bool:
+def has_wildcard(name: str) -> bool:
     """Whether the name has a wildcard. Kafka allows none of these characters in a topic's name."""
     return any(wildcard in name for wildcard in "*?[")
 
 
-async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, ...]:
+async def expand_topic_patterns(cluster: Cluster, names: Iterable[str]) -> tuple[str, ...]:
     """The names, each pattern replaced by its topics. Raises CliError for a pattern that matches no topic."""
     from logeion.client.admin.admin import Admin
 
     existing = sorted(info.name for info in await Admin(cluster).topics() if not info.internal)
     found = []
     for name in names:
-        matches = [candidate for candidate in existing if fnmatchcase(candidate, name)] if is_pattern(name) else [name]
+        matches = (
+            [candidate for candidate in existing if fnmatchcase(candidate, name)] if has_wildcard(name) else [name]
+        )
         if not matches:
             raise CliError(
                 f"no topic matches {name!r}", f"`{format_cli_command('topic ls')}` lists the topics", NOT_FOUND
@@ -136,7 +138,7 @@ async def auto_create_topic(cluster: Cluster, name: str) -> None:
     Raises CliError if the brokers do not create topics automatically.
     """
     try:
-        await _find_topic(cluster, name)
+        await _fetch_topic_with_retries(cluster, name)
         return
     except UnknownTopicOrPartitionError:
         pass

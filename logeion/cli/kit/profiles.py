@@ -45,28 +45,28 @@ class Profile:
         of_shell = bool(_kept) and addresses == os.environ.get("LOGEION_BOOTSTRAP")
         return given <= own or (of_shell and not given.isdisjoint(own))
 
-    def check_address(self) -> None:
+    def check_bootstrap_address(self) -> None:
         """Raises a usage error if the profile has two addresses, or means one that is not read."""
         if self.properties:
-            from logeion.client.profiles import check_address
+            from logeion.client.profiles import check_bootstrap_setting
 
             with _raise_as_usage_error():
-                check_address(self.source, self.properties, "add -b HOST:PORT")
+                check_bootstrap_setting(self.source, self.properties, "add -b HOST:PORT")
 
-    def settings(self, *, strict: bool = False) -> dict[str, Any]:
+    def client_settings(self, *, strict: bool = False) -> dict[str, Any]:
         """The settings of the client's connections. ``strict`` refuses all other properties."""
         from logeion.client.profiles import connection_settings
 
         with _raise_as_usage_error():
             return connection_settings(self.source, self.properties, strict=strict)
 
-    def security(self, **changes: str) -> Security:
+    def build_security_config(self, **changes: str) -> Security:
         """TLS and SASL as the properties ask for them. ``changes`` replace single settings."""
         from logeion.client.security import security_from_settings
         from logeion.errors import ConfigError
 
         try:
-            return security_from_settings(self.settings() | changes)
+            return security_from_settings(self.client_settings() | changes)
         except ConfigError as error:
             raise click.UsageError(f"profile {self.source}: {error}") from None
 
@@ -79,7 +79,7 @@ def _raise_as_usage_error() -> Iterator[None]:
         raise click.UsageError(str(error)) from None
 
 
-def list_names() -> list[str]:
+def list_profile_names() -> list[str]:
     """The named profiles."""
     with _raise_as_usage_error():
         return profile_files.list_profile_names()
@@ -99,16 +99,16 @@ def active_profile_name() -> str:
         return ""
 
 
-def path_of(source: str) -> Path:
+def profile_path(source: str) -> Path:
     """The file of a profile."""
     with _raise_as_usage_error():
         return profile_files.profile_path(source)
 
 
-def load(source: str) -> Profile:
+def load_profile(source: str) -> Profile:
     """The profile of this name, or in this file. Raises a usage error."""
     with _raise_as_usage_error():
-        return Profile(source, profile_files.read(source))
+        return Profile(source, profile_files.read_profile_properties(source))
 
 
 def on_profile_option(context: click.Context, option: click.Parameter, source: str | None) -> None:
@@ -124,9 +124,9 @@ def fall_back_to_active(context: click.Context, given: str) -> None:
     profile = current_profile()
     if VARIABLE not in os.environ and not profile.source and (name := active_profile_name()):
         try:
-            if name not in list_names():
+            if name not in list_profile_names():
                 raise click.UsageError(f"the profile in use, {name!r}, is gone; choose one with `logeion profile use`")
-            profile = load(name)
+            profile = load_profile(name)
             profile.remembered = True
         except click.UsageError:
             if not given:
@@ -139,7 +139,7 @@ def set_process_default(profile: Profile) -> None:
     """Makes this profile the default of all later commands of this process, in all threads."""
     os.environ[VARIABLE] = profile.source
     _kept[:] = [profile] if profile.remembered else []
-    if profile.source and not path_of(profile.source).is_file():
+    if profile.source and not profile_path(profile.source).is_file():
         _piped[profile.source] = profile
 
 
@@ -153,5 +153,5 @@ def current_profile() -> Profile:
     )
     if not isinstance(chosen, Profile):
         # The file is read once, because it may be a pipe.
-        chosen = meta[_CHOSEN] = (_piped.get(chosen) or load(chosen)) if chosen else Profile("", {})
+        chosen = meta[_CHOSEN] = (_piped.get(chosen) or load_profile(chosen)) if chosen else Profile("", {})
     return chosen

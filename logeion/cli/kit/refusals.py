@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from logeion.client.permissions import Operation, add_missing_permission, get_permission
+from logeion.client.permissions import Operation, add_missing_permission, required_permission_of
 from logeion.errors import KafkaError
 
 # By command and type of resource. Each of these operations includes DESCRIBE.
@@ -26,7 +26,7 @@ _NEEDS: dict[str, dict[str, Operation]] = {
 
 def add_command_permission(error: KafkaError) -> KafkaError:
     """The error with the running command's operation in the place of DESCRIBE."""
-    context, permission = click.get_current_context(silent=True), get_permission(error)
+    context, permission = click.get_current_context(silent=True), required_permission_of(error)
     if context is None or permission is None:
         return error
     command = context.command_path.removeprefix(context.find_root().command_path).strip()

@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import NAMED, NOT_FOUND, USAGE, CliError, F, run_client
+from logeion.cli.kit.common import NAMED, NOT_FOUND, USAGE, CliError, F, run_with_cluster_client
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err
 
@@ -28,7 +28,7 @@ def _on_registry_option(context: click.Context, option: click.Parameter, url: st
     context.meta[_URL] = url, typed
 
 
-def registry_option(command: F) -> F:
+def registry_url_option(command: F) -> F:
     """--registry. As with -b, the order is: the option, a named profile, the environment, the profile in use."""
     return click.option(
         "--registry", metavar="URL", envvar="LOGEION_REGISTRY", show_envvar=True, expose_value=False,
@@ -64,7 +64,7 @@ def make_registry_client(cluster: Cluster) -> Registry:
     from logeion.errors import ConfigError
 
     profile, url = profiles.current_profile(), configured_registry_url()
-    settings = profile.settings()
+    settings = profile.client_settings()
     if profile.remembered and url and url != profile.values.get("schema.registry.url"):
         # The user has named no profile, so this registry gets none of its credentials.
         of_registry = ("basic_auth_", "bearer_auth_", "schema_registry_")
@@ -77,7 +77,7 @@ def make_registry_client(cluster: Cluster) -> Registry:
 
 
 def run_with_registry(bootstrap: str, timeout_s: float, work: Callable[[Registry], Coroutine[Any, Any, T]]) -> T:
-    """``run_client`` with a registry. If its URL is given, no broker is needed."""
+    """``run_with_cluster_client`` with a registry. If its URL is given, no broker is needed."""
     from logeion.client.registry.access import NoRegistryError
     from logeion.schemas.errors import SchemaError
 
@@ -90,7 +90,7 @@ def run_with_registry(bootstrap: str, timeout_s: float, work: Callable[[Registry
         except SchemaError as error:
             raise CliError(str(error)) from error
 
-    return run_client(bootstrap, timeout_s, call_with_registry, connect=not configured_registry_url())
+    return run_with_cluster_client(bootstrap, timeout_s, call_with_registry, connect=not configured_registry_url())
 
 
 def format_registry_command(command: str) -> str:
@@ -105,7 +105,7 @@ async def suggest_similar_subject(registry: Registry, subject: str) -> str:
     from logeion.client.errors import RegistryError
 
     try:
-        subjects = await registry.call("GET", "/subjects", list[str])
+        subjects = await registry.request_with_retries("GET", "/subjects", list[str])
     except RegistryError:
         return ""  # the missing subject is the more useful error
     near = f"{subject}-value" if f"{subject}-value" in subjects else closest_name(subject, subjects, 0.8)

@@ -16,10 +16,10 @@ from rich.text import Text
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.terminal import (
     escape_to_single_line,
-    guard_stdout,
     print_out,
     stdin_is_terminal,
     stdout_is_terminal,
+    translate_stdout_errors,
 )
 
 Picture = Callable[[int, int], list[Text]]
@@ -32,7 +32,7 @@ LOOK_S = 0.1
 _SCROLLS = {b"j": 1, b"[B": 1, b"OB": 1, b"k": -1, b"[A": -1, b"OA": -1, b" ": 20, b"[6~": 20, b"[5~": -20}
 
 
-def text_cell(value: object, style: str = "") -> Text:
+def escaped_text_cell(value: object, style: str = "") -> Text:
     """Any value as text that cannot steer a terminal; nothing for None."""
     return Text("" if value is None else escape_to_single_line(str(value)), style)
 
@@ -54,18 +54,18 @@ def align_columns(heads: Sequence[str], rows: Sequence[Sequence[Text]], first_ma
     return lines
 
 
-def print_once(picture: Picture) -> None:
+def print_screen_once(picture: Picture) -> None:
     """Print the picture once. A pipe gets whole lines without colours."""
     if not stdout_is_terminal():
         for line in picture(UNLIMITED, UNLIMITED):
             print_out(line.plain)
         return
     console = Console(highlight=False)
-    with guard_stdout():
+    with translate_stdout_errors():
         console.print(Text("\n").join(picture(console.width, UNLIMITED)), soft_wrap=True)
 
 
-def repeat(once: Callable[[], object], interval_s: float) -> None:
+def repeat_at_interval(once: Callable[[], object], interval_s: float) -> None:
     """Call ``once`` at this interval, until Ctrl-C."""
     while True:
         due = time.monotonic() + interval_s
@@ -73,10 +73,10 @@ def repeat(once: Callable[[], object], interval_s: float) -> None:
         time.sleep(max(0.0, due - time.monotonic()))
 
 
-def watch(title: str, fetch: Callable[[], Picture], interval_s: float) -> None:
+def show_refreshing_screen(title: str, fetch: Callable[[], Picture], interval_s: float) -> None:
     """Show a new picture at this interval, until q or Ctrl-C. Only the first ``fetch`` may end it with a CliError."""
     if not stdout_is_terminal():
-        repeat(lambda: print_once(fetch()), interval_s)
+        repeat_at_interval(lambda: print_screen_once(fetch()), interval_s)
         return
     console = Console(highlight=False, file=sys.stdout)
     picture, status, top = fetch(), _status_line(title), 0
@@ -95,12 +95,12 @@ def watch(title: str, fetch: Callable[[], Picture], interval_s: float) -> None:
                 try:
                     picture, status = fetch(), _status_line(title)
                 except CliError as error:
-                    status = text_cell(f" OUT OF DATE: {error.message}", "white on red")
+                    status = escaped_text_cell(f" OUT OF DATE: {error.message}", "white on red")
                 due = max(began + interval_s, time.monotonic() + LOOK_S)
 
 
 def _status_line(title: str) -> Text:
-    return text_cell(f" {time.strftime('%H:%M:%S')}  {title}", "reverse")
+    return escaped_text_cell(f" {time.strftime('%H:%M:%S')}  {title}", "reverse")
 
 
 def _render_frame(picture: Picture, status: Text, top: int, width: int, height: int) -> tuple[list[Text], int]:

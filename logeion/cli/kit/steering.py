@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from logeion.cli.kit.admin_http import AdminNode, find_nodes
-from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, print_json, print_target_cluster
+from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
+from logeion.cli.kit.common import NOT_FOUND, CliError, confirm_or_abort, print_json, print_target_cluster
 from logeion.cli.kit.terminal import escape_to_single_line, print_out
 from logeion.console.steering import Fault, Order
 
@@ -30,24 +30,24 @@ class AnyNode:
         self._timeout_s = timeout_s
         self._nodes: list[AdminNode] = []
 
-    def get(self, path: str, shape: type[T], **query: object) -> T:
+    def get_json(self, path: str, shape: type[T], **query: object) -> T:
         """The answer to a question."""
         asked = f"{path}?{urlencode(query, errors='replace')}"
         return _decode_response(self._find_live_node().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
 
     def get_from_upgraded_node(self, path: str, shape: type[T], **query: object) -> T:
-        """``get`` for a route that older releases lack. After the status 404 the next node is asked."""
+        """``get_json`` for a route that older releases lack. After the status 404 the next node is asked."""
         self._find_live_node()
         for _ in self._nodes[:]:
             try:
-                return self.get(path, shape, **query)
+                return self.get_json(path, shape, **query)
             except CliError as error:
                 if error.exit_code != NOT_FOUND:
                     raise
             self._nodes.append(self._nodes.pop(0))
         raise CliError(f"no node that was reached answers {path}", "upgrade the nodes to this command's release")
 
-    def send_command(self, path: str, order: Order) -> Fault:
+    def post_fault_order(self, path: str, order: Order) -> Fault:
         """Have the order carried out. An order is never sent twice."""
         return _decode_response(self.post(path, order), Fault)
 
@@ -57,7 +57,7 @@ class AnyNode:
 
     def _find_live_node(self) -> AdminNode:
         if not self._rotate_to_live_node():
-            self._nodes = find_nodes(self._bootstrap, self._timeout_s, patience_s=OTHERS_S)
+            self._nodes = discover_admin_nodes(self._bootstrap, self._timeout_s, patience_s=OTHERS_S)
             self._rotate_to_live_node()
         return self._nodes[0]
 
@@ -83,11 +83,13 @@ def confirm_and_execute(path: str, order: Order, yes: bool, output: str, bootstr
     cluster = AnyNode(bootstrap, timeout_s)
     print_target_cluster()
     if not yes:
-        planned = cluster.send_command(path, msgspec.structs.replace(order, dry_run=True))
-        confirm(escape_to_single_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)
+        planned = cluster.post_fault_order(path, msgspec.structs.replace(order, dry_run=True))
+        confirm_or_abort(
+            escape_to_single_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False
+        )
         # A leader may move meanwhile. The order goes only to the confirmed targets.
-        order = msgspec.structs.replace(order, targets=[target.name for target in planned.targets])
-    fault = cluster.send_command(path, order)
+        order = msgspec.structs.replace(order, targets=[target.qualified_name for target in planned.targets])
+    fault = cluster.post_fault_order(path, order)
     if output == "json":
         print_json(msgspec.to_builtins(fault))
     else:

@@ -55,13 +55,13 @@ def _escape_match(found: re.Match[str]) -> str:
 def print_out(text: str) -> None:
     """Writes a line to stdout. Raises OutputError."""
     if sys.stdout is not None:
-        with guard_stdout():
+        with translate_stdout_errors():
             click.echo(escape_to_single_line(text) if stdout_is_terminal() else text)
 
 
 def print_json_text(text: str, *, nl: bool = True) -> None:
     """Writes JSON, or a part of it, to stdout. Raises OutputError."""
-    with guard_stdout():
+    with translate_stdout_errors():
         click.echo(escape_json_for_terminal(text) if stdout_is_terminal() else text, nl=nl)
 
 
@@ -75,7 +75,7 @@ class OutputError(Exception):
 
 
 @contextmanager
-def guard_stdout() -> Iterator[TextIO]:
+def translate_stdout_errors() -> Iterator[TextIO]:
     """Wraps all writing to stdout, so that its errors can be told from other OSErrors.
 
     Raises OutputError, or BrokenPipeError if the reader of a pipe has gone.
@@ -91,7 +91,7 @@ def guard_stdout() -> Iterator[TextIO]:
         raise OutputError(f"cannot write to stdout: {cause.strerror}") from cause
 
 
-def set_up_streams() -> None:
+def escape_unencodable_output() -> None:
     """Has stdout and stderr escape the characters that their encoding lacks, instead of raising an error."""
     for stream in (sys.stdout, sys.stderr):
         change: Callable[..., None] | None = getattr(stream, "reconfigure", None)
@@ -99,10 +99,10 @@ def set_up_streams() -> None:
             change(errors="backslashreplace")
 
 
-def flush() -> None:
+def flush_stdout() -> None:
     """Flushes stdout. Raises OutputError, BrokenPipeError."""
     if sys.stdout is not None:
-        with guard_stdout() as stdout:
+        with translate_stdout_errors() as stdout:
             stdout.flush()
 
 

@@ -34,12 +34,12 @@ class Size(click.types.IntParamType):
     name: str = "size"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        if not (size := _parse_bytes(str(value))):
+        if not (size := _parse_byte_size(str(value))):
             self.fail(f"{value!r} is no size; write it as 500MB or 2GB", param, ctx)
         return size
 
 
-def _parse_bytes(text: str) -> int:
+def _parse_byte_size(text: str) -> int:
     found = RATE.fullmatch(text.strip())
     return int(float(found[1]) * UNITS[found[2].lower()]) if found else 0
 
@@ -54,6 +54,6 @@ def format_duration(seconds: float) -> str:
 
 def parse_byte_rate(text: str) -> int:
     """Bytes a second from a text such as ``10MB/s``, or from a plain number as for Kafka's own tool."""
-    if not (rate := _parse_bytes(text)):
+    if not (rate := _parse_byte_size(text)):
         raise click.UsageError(f"--throttle {text!r}: write bytes per second, such as 10MB/s, 500kB/s or 10000000")
     return rate

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from logeion.cli.kit.common import F, connection_options, output_option, print_json, run_client, yes_option
+from logeion.cli.kit.common import F, connection_options, output_option, print_json, run_with_cluster_client, yes_option
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.kit.units import Duration, parse_byte_rate
@@ -45,7 +45,7 @@ def _job_options(wait: str, step: str) -> Callable[[F], F]:
     )  # fmt: skip
 
 
-def _run_option(verb: str) -> Callable[[F], F]:
+def _shell_command_option(verb: str) -> Callable[[F], F]:
     text = f"A shell command that {verb} one node. {{node}} and {{host}} are filled in."
     return click.option("--run", "command", metavar="COMMAND", help=text)
 
@@ -78,7 +78,7 @@ def rebalance(onto: int | None, rate: int | None, parallel: int, **job: Any) -> 
     """Spread replicas and leaders evenly over the nodes and racks."""
     from . import moving
 
-    moving.rebalance(Job(**job), Pace(parallel, rate), onto)
+    moving.rebalance_cluster(Job(**job), Pace(parallel, rate), onto)
 
 
 @click.command()
@@ -105,7 +105,7 @@ def undrain(nodes: list[int], output: str, bootstrap: str, timeout_s: float) -> 
     from . import moving
     from .survey import format_nodes
 
-    run_client(bootstrap, timeout_s, lambda cluster: moving.undrain(cluster, nodes))
+    run_with_cluster_client(bootstrap, timeout_s, lambda cluster: moving.undrain_nodes(cluster, nodes))
     if output == "json":
         print_json({"undrained": nodes})
     else:
@@ -114,7 +114,7 @@ def undrain(nodes: list[int], output: str, bootstrap: str, timeout_s: float) -> 
 
 @click.command()
 @_nodes_argument(required=True)
-@_run_option("stops")
+@_shell_command_option("stops")
 @_move_options
 def decommission(nodes: list[int], command: str | None, rate: int | None, parallel: int, **job: Any) -> None:
     """Drain NODE, stop it and unregister it.
@@ -130,7 +130,7 @@ def decommission(nodes: list[int], command: str | None, rate: int | None, parall
 @click.command()
 @click.argument("old", type=NODE)
 @click.argument("new", type=NODE)
-@_run_option("stops")
+@_shell_command_option("stops")
 @_move_options
 def replace(old: int, new: int, command: str | None, rate: int | None, parallel: int, **job: Any) -> None:
     """Give NEW the replicas and the vote of OLD, and decommission OLD.
@@ -147,7 +147,7 @@ def replace(old: int, new: int, command: str | None, rate: int | None, parallel:
 
 @click.command()
 @_nodes_argument(required=False)
-@_run_option("restarts")
+@_shell_command_option("restarts")
 @_roll_options
 def restart(nodes: list[int], command: str | None, pause_s: float, **job: Any) -> None:
     """Restart nodes one at a time, and wait for health in between.
@@ -157,12 +157,12 @@ def restart(nodes: list[int], command: str | None, pause_s: float, **job: Any) -
     from . import rolling
     from .switch import Switch
 
-    rolling.restart(Job(**job), nodes, Switch(command, job["wait_s"], restart=True), pause_s)
+    rolling.restart_nodes(Job(**job), nodes, Switch(command, job["wait_s"], restart=True), pause_s)
 
 
 @click.command()
 @_nodes_argument(required=False)
-@_run_option("upgrades and restarts")
+@_shell_command_option("upgrades and restarts")
 @click.option(
     "--finalise/--no-finalise", default=None,
     help="Raise the feature levels at the end, which bars the older release. By default a terminal asks.",
@@ -176,7 +176,7 @@ def upgrade(nodes: list[int], command: str | None, finalise: bool | None, pause_
     from . import rolling
     from .switch import Switch
 
-    rolling.upgrade(Job(**job), nodes, Switch(command, job["wait_s"], restart=True), pause_s, finalise)
+    rolling.upgrade_nodes(Job(**job), nodes, Switch(command, job["wait_s"], restart=True), pause_s, finalise)
 
 
 @click.command()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from logeion.actors.kinds import KINDS, ON_DEMAND, OWN_PROCESS, ActorId, kinds_with_placement
-from logeion.actors.rules.offsets_topic import partition_of
+from logeion.actors.rules.offsets_topic import partition_for_group
 from logeion.cli.kit.common import NOT_FOUND, UNHEALTHY, USAGE, CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.client.positions import TopicPartition
@@ -30,10 +30,12 @@ Goal = Callable[[Survey], Plan]
 def plan_rebalance(seen: Survey, onto: int | None = None) -> Plan:
     """All nodes have their share, or the node ``onto`` has."""
     if onto is not None:
-        seen.check_assignable(onto)
+        seen.check_node_assignable(onto)
     return Plan(
         _validate_moves(
-            seen, planner.rebalance(seen.target_replicas, seen.racks, seen.assignable_nodes, onto), seen.under_way
+            seen,
+            planner.plan_rebalance_moves(seen.target_replicas, seen.rack_by_node, seen.assignable_nodes, onto),
+            seen.under_way,
         )
     )
 
@@ -41,11 +43,13 @@ def plan_rebalance(seen: Survey, onto: int | None = None) -> Plan:
 def plan_drain(seen: Survey, nodes: Sequence[int], heir: int | None = None, *, for_good: bool) -> Plan:
     """These nodes have no replica. A vote that no other node can take stays, unless the nodes leave ``for_good``."""
     if heir is not None:
-        seen.check_assignable(heir)
+        seen.check_node_assignable(heir)
     if not seen.assignable_nodes - set(nodes):
         raise CliError("no running node would be left for partitions", "add a node first")
     try:
-        moves = planner.vacate_nodes(seen.target_replicas, seen.racks, seen.assignable_nodes, nodes, heir)
+        moves = planner.plan_moves_off_nodes(
+            seen.target_replicas, seen.rack_by_node, seen.assignable_nodes, nodes, heir
+        )
     except planner.NoRoomError as error:
         hint = (
             "add, start or undrain a node; or keep fewer replicas with "
@@ -60,7 +64,7 @@ def _plan_voter_changes(seen: Survey, nodes: Sequence[int], heir: int | None, fo
     voters, steps = set(seen.voters), []
     # Voters that are down go first, which makes the majority safer for the later steps.
     for node in sorted(voters & set(nodes), key=lambda node: (node in seen.running_nodes, node)):
-        new = planner.choose_next_voter(voters, seen.racks, seen.assignable_nodes, nodes, heir)
+        new = planner.choose_next_voter(voters, seen.rack_by_node, seen.assignable_nodes, nodes, heir)
         if new is not None:
             voters.add(new)
             steps.append((new, True))
@@ -77,7 +81,7 @@ def _plan_voter_changes(seen: Survey, nodes: Sequence[int], heir: int | None, fo
 def replica_move_for_actor(seen: Survey, actor: str, node: int) -> Move:
     """The move after which this actor runs on ``node``."""
     where, follower = _actor_partition(seen, actor)
-    seen.check_assignable(node)
+    seen.check_node_assignable(node)
     replicas, leader = seen.target_replicas[where], seen.partitions[where].leader
     if follower is None:
         giver = node if node in replicas else leader if leader in replicas else replicas[0]
@@ -107,7 +111,7 @@ def _actor_partition(seen: Survey, actor: str) -> tuple[TopicPartition, int | No
     if kind in kinds_with_placement(ON_DEMAND) and (
         partitions := sum(where.topic == KINDS[kind].topic for where in seen.partitions)
     ):
-        return TopicPartition(KINDS[kind].topic, partition_of(group or "", partitions)), None
+        return TopicPartition(KINDS[kind].topic, partition_for_group(group or "", partitions)), None
     found = re.fullmatch(r"(.+)-([0-9]{1,10})(?:@([0-9]{1,10}))?", directory)
     if not found or (where := TopicPartition(found[1], int(found[2]))) not in seen.partitions:
         raise CliError(f"there is no actor {actor}", f"`{format_cli_command('tree')}` lists the actors", NOT_FOUND)

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from logeion.cli.kit.common import confirm, print_json, run_client
+from logeion.cli.kit.common import confirm_or_abort, print_json, run_with_cluster_client
 from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
@@ -34,12 +34,12 @@ class Job(NamedTuple):
 
     def run_with_cluster(self, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
         """Runs ``work`` with a connected Cluster."""
-        return run_client(self.bootstrap, self.timeout_s, work)
+        return run_with_cluster_client(self.bootstrap, self.timeout_s, work)
 
     def confirm_unless_dry_run(self, question: str) -> bool:
         """False for a dry run. Otherwise asks the question, if there is one, and raises unless the user agrees."""
         if question and not self.dry_run:
-            confirm(question, self.yes, unattended=False)
+            confirm_or_abort(question, self.yes, unattended=False)
         return not self.dry_run
 
     def print_result(self, text: str, result: Mapping[str, object]) -> None:

@@ -20,7 +20,7 @@ from logeion.errors import DuplicateVoterError, UnknownTopicOrPartitionError, Vo
 from .goals import Goal
 from .job import Pace
 from .planner import Move
-from .survey import as_moves, join_node_ids, survey_cluster
+from .survey import fetch_cluster_snapshot, join_node_ids, reassignments_to_moves
 from .waiting import poll_until_done
 
 # How often a plan is made at most. A second plan finds work only if the cluster has changed meanwhile.
@@ -37,10 +37,10 @@ class Mover:
         self._operations, self._throttling = Operations(cluster), Throttling(cluster)
         self._moving: list[Move] = []
 
-    async def reach_goal(self, goal: Goal) -> None:
+    async def reassign_until_goal_reached(self, goal: Goal) -> None:
         """Plans and works until a new survey shows that nothing is left. Raises CliError."""
         for _ in range(PLANS_MAX):
-            seen = await survey_cluster(self._cluster)
+            seen = await fetch_cluster_snapshot(self._cluster)
             plan = goal(seen)
             if not plan.moves and not plan.votes:
                 if self._pace.rate and not seen.under_way:
@@ -115,12 +115,15 @@ class Mover:
             for topic in topics & known.keys()
             for partition in known[topic].partitions
         }
-        now |= {where: move.after for where, move in as_moves(await self._operations.list_reassignments()).items()}
+        now |= {
+            where: move.after
+            for where, move in reassignments_to_moves(await self._operations.list_reassignments()).items()
+        }
         return [move for move in moves if set(now.get(move.where, ())) in (set(move.before), set(move.after))]
 
     async def _finish_completed_moves(self) -> str:
         """Finishes the moves that have ended. If none has, returns what is still copied."""
-        under_way = as_moves(await self._operations.list_reassignments())
+        under_way = reassignments_to_moves(await self._operations.list_reassignments())
         ended = [move for move in self._moving if move.where not in under_way]
         if self._moving and not ended:
             where, _, after = self._moving[0]

@@ -20,14 +20,14 @@ from .goals import Goal, Plan
 from .job import Job, Pace, print_resume_hint_on_error
 from .mover import Mover
 from .planner import count_racks
-from .survey import CORDONED, Survey, format_nodes, join_node_ids, survey_cluster
+from .survey import CORDONED, Survey, fetch_cluster_snapshot, format_nodes, join_node_ids
 from .switch import Switch
 from .waiting import poll_until_done
 
 RESUME = "moves that have begun go on; the same command does the rest"
 
 
-def rebalance(job: Job, pace: Pace, onto: int | None) -> None:
+def rebalance_cluster(job: Job, pace: Pace, onto: int | None) -> None:
     """``cluster rebalance``."""
     done = "the cluster is balanced" if onto is None else f"node {onto} has its share"
     _plan_confirm_and_move(job, pace, partial(goals.plan_rebalance, onto=onto), done)
@@ -41,12 +41,12 @@ def move_actor(job: Job, pace: Pace, actor: str, node: int) -> None:
 
 
 def _plan_confirm_and_move(job: Job, pace: Pace, goal: Goal, done: str) -> None:
-    seen = job.run_with_cluster(survey_cluster)
+    seen = job.run_with_cluster(fetch_cluster_snapshot)
     plan = goal(seen)
     _print_plan(job, seen, plan)
     if job.confirm_unless_dry_run(f"Move {format_count(len(plan.moves), 'partition')}?" if plan.moves else ""):
         with print_resume_hint_on_error(lambda: RESUME):
-            job.run_with_cluster(lambda cluster: Mover(cluster, pace, job.wait_s).reach_goal(goal))
+            job.run_with_cluster(lambda cluster: Mover(cluster, pace, job.wait_s).reassign_until_goal_reached(goal))
     job.print_result(done, _plan_to_dict(plan))
 
 
@@ -55,7 +55,7 @@ def drain_nodes(
 ) -> None:
     """``cluster drain``; with ``stop`` also ``decommission`` and ``replace``."""
     goal = partial(goals.plan_drain, nodes=nodes, heir=heir, for_good=stop is not None)
-    seen = job.run_with_cluster(survey_cluster)
+    seen = job.run_with_cluster(fetch_cluster_snapshot)
     seen.check_nodes_known(nodes)
     plan = goal(seen)
     _print_plan(job, seen, plan)
@@ -72,7 +72,7 @@ def drain_nodes(
             ):
                 await alter_broker_configs(cluster, node, [(CORDONED, SET, "*")])
         with print_resume_hint_on_error(lambda: RESUME):
-            await Mover(cluster, pace, job.wait_s).reach_goal(goal)
+            await Mover(cluster, pace, job.wait_s).reassign_until_goal_reached(goal)
             if stop is not None:
                 for node in registered:
                     await _stop_and_unregister(cluster, node, stop, job.wait_s)
@@ -98,10 +98,10 @@ async def _stop_and_unregister(cluster: Cluster, node: int, stop: Switch, wait_s
         nodes = (await operations.describe_cluster()).nodes
         return f"node {node} still runs" if any(other.node == node and not other.fenced for other in nodes) else ""
 
-    async def unregister() -> str:
+    async def unregister_broker() -> str:
         await cluster.refresh(())
         with contextlib.suppress(BrokerIdNotRegisteredError):
-            await operations.unregister(node)
+            await operations.unregister_broker(node)
         return ""
 
     for described in (await operations.describe_cluster()).nodes:
@@ -109,18 +109,18 @@ async def _stop_and_unregister(cluster: Cluster, node: int, stop: Switch, wait_s
             print_err(f"stopping node {node}")
             await stop.stop_or_restart(cluster, described)
     await poll_until_done(check_node_stopped, wait_s)
-    await poll_until_done(unregister, wait_s)
+    await poll_until_done(unregister_broker, wait_s)
 
 
-async def undrain(cluster: Cluster, nodes: Sequence[int]) -> None:
+async def undrain_nodes(cluster: Cluster, nodes: Sequence[int]) -> None:
     """``cluster undrain``."""
-    (await survey_cluster(cluster)).check_nodes_known(nodes)
+    (await fetch_cluster_snapshot(cluster)).check_nodes_known(nodes)
     for node in nodes:
         await alter_broker_configs(cluster, node, [(CORDONED, DELETE, None)])
 
 
 def _print_plan(job: Job, seen: Survey, plan: Plan) -> None:
-    racks = seen.racks
+    racks = seen.rack_by_node
     if narrower := sum(count_racks(move.after, racks) < count_racks(move.before, racks) for move in plan.moves):
         print_err(f"warning: {format_count(narrower, 'partition')} will be on fewer racks than now")
     if job.output == "json":
@@ -140,7 +140,7 @@ def _print_replica_distribution(seen: Survey, plan: Plan) -> None:
     held = [Counter(node for replicas in layout.values() for node in replicas) for layout in (before, after)]
     led = [Counter(replicas[0] for replicas in layout.values()) for layout in (before, after)]
     rows = [
-        (node, seen.racks.get(node), *(f"{old[node]} -> {new[node]}" for old, new in (held, led)))
+        (node, seen.rack_by_node.get(node), *(f"{old[node]} -> {new[node]}" for old, new in (held, led)))
         for node in sorted({*seen.nodes, *held[0]})
     ]
     print_table(["node", "rack", "replicas", "leads"], rows)

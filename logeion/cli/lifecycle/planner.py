@@ -34,7 +34,7 @@ class NoRoomError(Exception):
     """Too few nodes are left for a partition's replicas."""
 
 
-def vacate_nodes(
+def plan_moves_off_nodes(
     layout: Layout, racks: Racks, takers: Collection[int], leaving: Collection[int], heir: int | None = None
 ) -> list[Move]:
     """Move only the replicas of the ``leaving`` nodes. ``heir`` gets all that it can hold. Raises NoRoomError."""
@@ -52,10 +52,10 @@ def vacate_nodes(
             board.move_replica(
                 where, node, heir if heir is not None and heir in free else board.best_target_node(free, staying)
             )
-    return board.moves()
+    return board.resulting_moves()
 
 
-def rebalance(layout: Layout, racks: Racks, takers: Collection[int], onto: int | None = None) -> list[Move]:
+def plan_rebalance_moves(layout: Layout, racks: Racks, takers: Collection[int], onto: int | None = None) -> list[Move]:
     """Spread each partition over the racks, then level the replicas, then the preferred leaders.
 
     With ``onto``, only that node receives. Replicas on other nodes than the ``takers`` stay.
@@ -63,11 +63,11 @@ def rebalance(layout: Layout, racks: Racks, takers: Collection[int], onto: int |
     board, receivers = _Board(layout, racks), takers if onto is None else [onto]
     for where in sorted(layout):
         board.spread_across_racks(where, takers, receivers)
-    _balance_counts(board.held, takers, receivers, board.can_move_replica, board.move_replica)
-    _balance_counts(
+    _balance_partition_counts(board.held, takers, receivers, board.can_move_replica, board.move_replica)
+    _balance_partition_counts(
         board.led, takers, receivers, lambda where, _, node: node in board.layout[where], board.set_preferred_leader
     )
-    return board.moves()
+    return board.resulting_moves()
 
 
 def choose_next_voter(
@@ -97,16 +97,16 @@ class _Shares:
         self.of: dict[int, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
         self.count: Counter[int] = Counter()
 
-    def add(self, where: TopicPartition, node: int) -> None:
+    def add_partition(self, where: TopicPartition, node: int) -> None:
         self.of[node][where.topic].add(where.partition)
         self.count[node] += 1
 
-    def move(self, where: TopicPartition, giver: int, taker: int) -> None:
+    def move_partition(self, where: TopicPartition, giver: int, taker: int) -> None:
         self.of[giver][where.topic].remove(where.partition)
         self.count[giver] -= 1
-        self.add(where, taker)
+        self.add_partition(where, taker)
 
-    def move_candidates(self, giver: int, taker: int) -> Iterator[TopicPartition]:
+    def candidate_partitions(self, giver: int, taker: int) -> Iterator[TopicPartition]:
         """The giver's partitions. The topic with the largest surplus comes first, so each topic is spread too."""
         mine, theirs = self.of[giver], self.of[taker]
         topics = [(len(theirs[topic]) - len(numbers), topic) for topic, numbers in mine.items() if numbers]
@@ -132,22 +132,22 @@ class _Board:
         self.layout = dict(layout)
         self.held, self.led = _Shares(), _Shares()
         for where, replicas in layout.items():
-            self.led.add(where, replicas[0])
+            self.led.add_partition(where, replicas[0])
             for node in replicas:
-                self.held.add(where, node)
+                self.held.add_partition(where, node)
 
-    def moves(self) -> list[Move]:
+    def resulting_moves(self) -> list[Move]:
         found = (Move(where, self._before[where], after) for where, after in sorted(self.layout.items()))
         return [move for move in found if move.before != move.after]
 
     def move_replica(self, where: TopicPartition, giver: int, taker: int) -> None:
         if self.layout[where][0] == giver:
-            self.led.move(where, giver, taker)
-        self.held.move(where, giver, taker)
+            self.led.move_partition(where, giver, taker)
+        self.held.move_partition(where, giver, taker)
         self.layout[where] = tuple(taker if node == giver else node for node in self.layout[where])
 
     def set_preferred_leader(self, where: TopicPartition, giver: int, taker: int) -> None:
-        self.led.move(where, giver, taker)
+        self.led.move_partition(where, giver, taker)
         self.layout[where] = (taker, *(node for node in self.layout[where] if node != taker))
 
     def can_move_replica(self, where: TopicPartition, giver: int, taker: int) -> bool:
@@ -182,7 +182,7 @@ class _Board:
         return sum(self._racks.get(other) == rack for other in others) if rack else 0
 
 
-def _balance_counts(
+def _balance_partition_counts(
     shares: _Shares,
     givers: Collection[int],
     takers: Collection[int],
@@ -198,7 +198,7 @@ def _balance_counts(
         for taker in sorted(takers, key=lambda node: (count[node], node)):
             for giver in (node for node in fullest if count[node] - count[taker] > 1):
                 if (giver, taker) not in offers:
-                    offers[giver, taker] = shares.move_candidates(giver, taker)
+                    offers[giver, taker] = shares.candidate_partitions(giver, taker)
                 for where in offers[giver, taker]:
                     if allowed(where, giver, taker):
                         move(where, giver, taker)

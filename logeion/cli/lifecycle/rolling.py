@@ -19,18 +19,18 @@ from logeion.client.positions import TopicPartition
 
 from .health import check_health
 from .job import Job, print_resume_hint_on_error
-from .survey import BROKER_EPOCH, Survey, fetch_node_setting, format_nodes, survey_cluster
+from .survey import BROKER_EPOCH, Survey, fetch_cluster_snapshot, fetch_node_setting, format_nodes
 from .switch import Switch
 from .waiting import poll_until_done
 
 
-def restart(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float) -> None:
+def restart_nodes(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float) -> None:
     """``cluster restart``."""
     order = _run_rolling_restart(job, nodes, switch, pause_s, "Restart")
     job.print_result(f"restarted {format_nodes(order)}", {"nodes": order})
 
 
-def upgrade(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float, finalise: bool | None) -> None:
+def upgrade_nodes(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float, finalise: bool | None) -> None:
     """``cluster upgrade``. If ``finalise`` is None, a person at the terminal is asked."""
     order = _run_rolling_restart(job, nodes, switch, pause_s, "Upgrade")
     levels = {} if job.dry_run else job.run_with_cluster(_upgradable_feature_levels)
@@ -48,12 +48,12 @@ def upgrade(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float, fina
 
 
 def _run_rolling_restart(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float, verb: str) -> list[int]:
-    seen = job.run_with_cluster(survey_cluster)
+    seen = job.run_with_cluster(fetch_cluster_snapshot)
     # The controller is last, so that the quorum elects only once.
     order = list(nodes) or sorted(seen.nodes, key=lambda node: (node == seen.controller, node))
     seen.check_nodes_known(order)
     for node in set(order) - seen.nodes.keys():
-        seen.check_running(node)
+        seen.check_node_running(node)
     least = job.run_with_cluster(
         lambda cluster: Operations(cluster).fetch_min_insync_replicas(where.topic for where in seen.partitions)
     )

@@ -45,7 +45,7 @@ class Survey(NamedTuple):
         }
 
     @property
-    def racks(self) -> Racks:
+    def rack_by_node(self) -> Racks:
         """The rack of each node."""
         return {node: state.rack for node, state in self.nodes.items()}
 
@@ -65,15 +65,15 @@ class Survey(NamedTuple):
             if not any(node in partition.replicas for partition in self.partitions.values()):
                 raise CliError(f"there is no node {node}", f"the nodes are {join_node_ids(self.nodes)}", NOT_FOUND)
 
-    def check_running(self, node: int) -> None:
+    def check_node_running(self, node: int) -> None:
         """Raises CliError unless the node runs."""
         self.check_nodes_known([node])
         if node not in self.running_nodes:
             raise CliError(f"node {node} does not run", "start the node first")
 
-    def check_assignable(self, node: int) -> None:
+    def check_node_assignable(self, node: int) -> None:
         """Raises CliError unless the node may get replicas."""
-        self.check_running(node)
+        self.check_node_running(node)
         if node in self.cordoned:
             raise CliError(
                 f"node {node} is drained", f"`{format_cli_command(f'cluster undrain {node}')}` lets it take replicas"
@@ -90,7 +90,7 @@ def format_nodes(nodes: Collection[int]) -> str:
     return f"{'node' if len(nodes) == 1 else 'nodes'} {join_node_ids(nodes)}"
 
 
-def as_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move]:
+def reassignments_to_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move]:
     """The reassignments by partition."""
     moves = (
         Move(
@@ -122,7 +122,7 @@ async def fetch_cordon_states(cluster: Cluster) -> dict[int, bool]:
     return {node: isinstance(mark, str) and bool(mark) for node, mark in answers.items()}
 
 
-async def survey_cluster(cluster: Cluster) -> Survey:
+async def fetch_cluster_snapshot(cluster: Cluster) -> Survey:
     """Raises CliError if the user may not see all topics: a plan would leave their replicas behind."""
     return await retry_if_broker_leaves(cluster, lambda: _survey_cluster_once(cluster))
 
@@ -135,12 +135,12 @@ async def _survey_cluster_once(cluster: Cluster) -> Survey:
     operations = Operations(cluster, asked)
     nodes = {node.node: node for node in (await operations.describe_cluster()).nodes}
     topics = await list_all_topics(cluster, asked)
-    under_way = as_moves(await operations.list_reassignments())
+    under_way = reassignments_to_moves(await operations.list_reassignments())
     partitions = {
         TopicPartition(partition.topic, partition.partition): partition
         for partition in await operations.describe_partitions()
     }
-    under_way |= as_moves(await operations.list_reassignments())
+    under_way |= reassignments_to_moves(await operations.list_reassignments())
     if hidden := (topics - {where.topic for where in partitions}) & await list_all_topics(cluster, asked):
         hint = "ask an administrator for `logeion acl allow USER describe --topic '*'`"
         raise CliError(f"this user may not describe {format_count(len(hidden), 'topic')}", hint, NOT_AUTHORISED)

@@ -43,12 +43,12 @@ class Switch:
         await cluster.refresh(())
         brokers = AnyNode(",".join(map(str, cluster.metadata.brokers.values())), cluster.deadline_s)
 
-        def post() -> None:
+        def post_stop_request() -> None:
             with context.scope(cleanup=False):
                 brokers.post("/api/node", order)
 
         try:
-            await asyncio.to_thread(post)
+            await asyncio.to_thread(post_stop_request)
         except CliError as error:
             if not self._restart and await _has_node_stopped(cluster, node.node):
                 print_err(f"node {node.node} did not take the command to stop, and is fenced now: {error.message}")

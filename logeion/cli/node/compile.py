@@ -29,7 +29,7 @@ def compile() -> None:
     else:
         os.nice(10)  # running nodes come first
         try:
-            compiler.build(builds.PACKAGE, fetch=True)
+            compiler.compile_package(builds.PACKAGE, fetch=True)
         except builds.BuildError as error:
             raise CliError(f"cannot compile: {error}") from None
         print_out(f"compiled {builds.PACKAGE}; restart running nodes to use it")

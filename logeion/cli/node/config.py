@@ -24,11 +24,11 @@ def config() -> None:
 @output_option
 def show(origin: bool, file: Path | None, output: str) -> None:
     """Show all settings as a node would use them."""
-    from logeion.actors.tree.image_settings import load_with_image
+    from logeion.actors.tree.image_settings import load_config_with_image_layers
     from logeion.errors import ConfigError
 
     try:
-        loaded = load_with_image(file, os.environ, {}, {})
+        loaded = load_config_with_image_layers(file, os.environ, {}, {})
     except ConfigError as error:
         raise CliError(str(error), "correct this error; `logeion config show` then lists all settings") from error
     rows = [

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from logeion.cli.kit.admin_http import AdminNode, find_nodes
+from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import NO_CONNECTION, TIMEOUT, CliError, connection_options, format_count, format_size
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
@@ -68,20 +68,20 @@ def _collect_bundle_files(bootstrap: str, timeout_s: float, missing: list[str]) 
     found = [finding._asdict() for finding in run_checks(None, bootstrap, timeout_s) if finding.check != "settings"]
     yield "doctor.json", json.dumps(found, indent=2)
     try:
-        nodes = find_nodes(bootstrap, timeout_s)
+        nodes = discover_admin_nodes(bootstrap, timeout_s)
     except CliError as error:
         missing.append(f"all nodes: {error.message}")
         return
     answering = None
     for node in nodes:
-        for entry in _fetch_routes(node, f"node-{node.node}", OF_NODE, missing):
+        for entry in _fetch_admin_endpoints(node, f"node-{node.node}", OF_NODE, missing):
             answering = node
             yield entry
     if answering is not None:
-        yield from _fetch_routes(answering, "cluster", OF_CLUSTER, missing)
+        yield from _fetch_admin_endpoints(answering, "cluster", OF_CLUSTER, missing)
 
 
-def _fetch_routes(
+def _fetch_admin_endpoints(
     node: AdminNode, folder: str, routes: dict[str, str], missing: list[str]
 ) -> Iterator[tuple[str, bytes]]:
     for name, path in routes.items():

@@ -86,7 +86,7 @@ def run_local_cluster(folder: Path) -> Iterator[list[dict[str, Any]]]:
 
     launcher = Launcher(folder, log="up.log")
     # A session of its own keeps Ctrl-C from the nodes: this process receives it and shuts them down.
-    launcher.launch(launcher.up_command("-n", str(NODES)), start_new_session=True)
+    launcher.launch(launcher.build_up_command("-n", str(NODES)), start_new_session=True)
     try:
         if not launcher.await_ready(READY_S):
             last = " | ".join(launcher.log_tail(3).splitlines())
@@ -171,7 +171,7 @@ class Demo:
                 TOPIC, partitions=PARTITIONS, replication_factor=NODES, configs={"logeion.flush": self.flush}
             )
             async with client.producer(batch_size=128 * 1024, buffer_memory=16 * 1024 * 1024) as producer:
-                await self._publish(producer)
+                await self._publish_and_kill_leader(producer)
             async with client.consumer() as consumer:
                 from logeion.client import Start
 
@@ -179,7 +179,7 @@ class Demo:
                 await self._read_back_and_compare(consumer)
         return self.report
 
-    async def _publish(self, producer: Producer) -> None:
+    async def _publish_and_kill_leader(self, producer: Producer) -> None:
         from logeion.client.errors import BufferFullError
 
         await producer.prepare(TOPIC)
@@ -189,7 +189,7 @@ class Demo:
         started = loop.time()
         sent = 0
         with _progress("publish", self.total) as advance:
-            for handful in _interleave_modules(self.library):
+            for handful in _interleave_module_lines(self.library):
                 for number, (key, line) in enumerate(handful):
                     try:
                         delivery = producer.send_nowait(TOPIC, line, key)
@@ -297,7 +297,7 @@ class Demo:
         report.doubled = max(0, read - self.total)
 
 
-def _interleave_modules(library: dict[bytes, list[bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+def _interleave_module_lines(library: dict[bytes, list[bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
     """Lists of (module, line), from many modules in turn, so that every partition is busy all the time."""
     waiting = iter(library.items())
     open_modules: list[tuple[bytes, list[bytes], int]] = []

@@ -11,10 +11,10 @@ from pathlib import Path
 import click
 import msgspec
 
-from logeion.actors.runtime.object_store import check_store
+from logeion.actors.runtime.object_store import probe_object_store
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.loading import load
-from logeion.cli.kit.admin_http import AdminNode, find_nodes
+from logeion.actors.settings.loading import load_config
+from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import (
     OK,
     UNHEALTHY,
@@ -24,11 +24,11 @@ from logeion.cli.kit.common import (
     format_count,
     output_option,
     print_json,
-    run_client,
+    run_with_cluster_client,
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import escape_to_single_line, guard_stdout, print_err, print_out
+from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out, translate_stdout_errors
 from logeion.cli.lifecycle.health import check_health
 from logeion.cli.node import diagnosis, differences
 from logeion.cli.node.diagnosis import Finding
@@ -79,7 +79,7 @@ def run_checks(file: Path | None, bootstrap: str, timeout_s: float) -> list[Find
     """The results of all checks, by host. Without ``bootstrap`` only this host is checked."""
     found = []
     try:
-        config = load(file, os.environ).config
+        config = load_config(file, os.environ).config
     except ConfigError as error:
         config = Config()
         found.append(Finding(HERE, "settings", "problem", str(error), "correct this; no node starts with it"))
@@ -87,7 +87,7 @@ def run_checks(file: Path | None, bootstrap: str, timeout_s: float) -> list[Find
     # The nodes of a cluster tell of their own disks. The default directory depends on where this command runs.
     is_default = config.node.data_dir == Config().node.data_dir and not os.path.exists(here.data_dir)
     found += diagnosis.check_host(HERE, here, has_data=not (bootstrap and is_default))
-    if config.tiering.on:
+    if config.tiering.is_enabled:
         found.append(_check_object_store(config))
     if bootstrap:
         found += _check_cluster(bootstrap, timeout_s, {HERE: here.version})
@@ -97,7 +97,7 @@ def run_checks(file: Path | None, bootstrap: str, timeout_s: float) -> list[Find
 
 def _check_object_store(config: Config) -> Finding:
     try:
-        check_store(config.tiering)
+        probe_object_store(config.tiering)
     except ConfigError as error:
         return Finding(
             HERE, "store", "problem", str(error), "correct this; without the store, tiered topics fill the disk"
@@ -119,14 +119,14 @@ def _check_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -
         return [*await _check_cluster_health(cluster), *found], await operations.describe_features()
 
     try:
-        found, features = run_client(bootstrap, timeout_s, collect_cluster_findings)
+        found, features = run_with_cluster_client(bootstrap, timeout_s, collect_cluster_findings)
     except CliError as error:
         found, features = [Finding("cluster", "connection", "problem", error.message, error.hint)], None
     yield from found
     if features is None:
         return
     try:
-        for node in find_nodes(bootstrap, min(timeout_s, 5.0)):
+        for node in discover_admin_nodes(bootstrap, min(timeout_s, 5.0)):
             yield from _check_node(node, versions)
     except CliError as error:
         yield Finding("cluster", "hosts", "warning", f"not checked: {error.message}", error.hint)
@@ -174,7 +174,7 @@ def _check_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:
 
 def _print_findings(found: list[Finding]) -> None:
     colour = False if "NO_COLOR" in os.environ else None
-    with guard_stdout():
+    with translate_stdout_errors():
         for where, some in groupby(found, lambda finding: finding.where):
             click.secho(where, bold=True, color=colour)
             for finding in some:

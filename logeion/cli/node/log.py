@@ -17,13 +17,13 @@ import msgspec
 
 from logeion.actors.controller.storage import mark_vote_untrusted
 from logeion.cli.kit.common import FAILED as FAILED_COMMAND
-from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, output_option, print_json, yes_option
+from logeion.cli.kit.common import NOT_FOUND, CliError, confirm_or_abort, output_option, print_json, yes_option
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_json_text, print_out
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.dump import dump_batches as dump_batches
 from logeion.log.checks.verify import Report
-from logeion.log.checks.verify import verify as verify_directory
+from logeion.log.checks.verify import verify_log_directory as verify_directory
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.disk.store import DamageError, Store
@@ -63,9 +63,9 @@ def dump(directory: Path, output: str, records: bool) -> None:
     damaged = False
     try:
         if output == "json":
-            damaged = _print_json(rows)
+            damaged = _print_batches_as_json(rows)
         else:
-            damaged = _print_table(rows, records)
+            damaged = _print_batches_as_table(rows, records)
     except StorageError as error:
         raise CliError(str(error), f"`{_format_verify_command(directory)}` finds all other damage") from error
     if damaged:
@@ -122,7 +122,7 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
             f"no sync has failed in {directory} (there is no {marker})",
             f"`{_format_verify_command(directory)}` looks for other faults",
         )
-    confirm("Delete the records whose sync failed?", yes, unattended=False)
+    confirm_or_abort("Delete the records whose sync failed?", yes, unattended=False)
     try:
         # What is kept of a cut lies beside the directory, so "." does not do as its name.
         named = directory.resolve()
@@ -143,8 +143,8 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
 
 def _check_no_older_damage(at_rest: LogAtRest) -> None:
     """A replica fetches again what it cuts. The only copy must not lose sound records behind older damage."""
-    if not refusals.is_replicated(at_rest) and (hole := refusals.damage_before_cut(at_rest)) is not None:
-        raise DamageError(f"{at_rest.store.path(str(hole))}; a cut there would delete acknowledged records")
+    if not refusals.is_replicated(at_rest) and (hole := refusals.find_hole_in_acked_records(at_rest)) is not None:
+        raise DamageError(f"{at_rest.store.file_path(str(hole))}; a cut there would delete acknowledged records")
 
 
 @log.command("accept-loss")
@@ -168,8 +168,8 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
     try:
         if not (directory / DAMAGED).exists():
             _require_damaged_log(directory.resolve())
-        confirm("Delete the damaged records for good?", yes, unattended=False)
-        lost = mending.accept_loss(Store(Files(), str(directory.resolve())), LogConfig())
+        confirm_or_abort("Delete the damaged records for good?", yes, unattended=False)
+        lost = mending.remove_damaged_batches(Store(Files(), str(directory.resolve())), LogConfig())
     except StorageError as error:
         raise CliError(str(error), "try again, or stop the broker first") from error
     if output == "json":
@@ -186,19 +186,19 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
 
 def _require_damaged_log(directory: Path) -> None:
     """No node has marked this log. A node never looks at a log whose sync has failed."""
-    from logeion.actors.tree.claim import StartError, check_usable
+    from logeion.actors.tree.claim import StartError, check_access_and_detect_node
 
     at_rest, unmarked = LogAtRest(directory), f"no broker has found damage in {directory}"
     if FAILED not in at_rest.entries:
         try:
-            node_runs = check_usable(directory.parent)
+            node_runs = check_access_and_detect_node(directory.parent)
         except StartError as error:
             raise CliError(str(error), error.hint) from error
         if node_runs:
             raise CliError(
                 unmarked, f"if `{_format_verify_command(directory)}` finds damage, stop the node and try again"
             )
-        if refusals.is_replicated(at_rest) and not mending.unusable_files(at_rest.store):
+        if refusals.is_replicated(at_rest) and not mending.find_unusable_auxiliary_files(at_rest.store):
             raise CliError(unmarked, "start the node, which restores damaged records from the other replicas")
     if not refusals.describe_first_damage(at_rest):
         hint = f"`{_format_verify_command(directory)}` looks for other faults"
@@ -229,19 +229,19 @@ def _read_batch_rows(directory: Path, records: bool) -> Iterator[dict[str, Any]]
     return itertools.chain([first] if first is not None else [], rows)
 
 
-def _print_json(rows: Iterator[dict[str, Any]]) -> bool:
+def _print_batches_as_json(rows: Iterator[dict[str, Any]]) -> bool:
     """Prints a JSON list row by row, because a log may not fit into memory. Returns whether anything is damaged."""
     damaged = False
     separator = "["
     for row in rows:
-        damaged |= _is_damage(row)
+        damaged |= _row_reports_damage(row)
         print_json_text(separator + msgspec.json.encode(row).decode(), nl=False)
         separator = ",\n "
     print_json_text("[]" if separator == "[" else "]")
     return damaged
 
 
-def _print_table(rows: Iterator[dict[str, Any]], records: bool) -> bool:
+def _print_batches_as_table(rows: Iterator[dict[str, Any]], records: bool) -> bool:
     damaged = False
     print_out(" ".join(f"{name:>14}" for name in _COLUMNS))
     for row in rows:
@@ -253,12 +253,12 @@ def _print_table(rows: Iterator[dict[str, Any]], records: bool) -> bool:
         for record in row.get("records", ()) if records and "marker" not in row else ():
             print_out(f"    {record['offset']} @{record['timestamp']} {record['key']!r}: {record['value']!r}")
         if "error" in row:
-            damaged |= _is_damage(row)
+            damaged |= _row_reports_damage(row)
             print_out(f"    byte {row['position']} of segment {row['segment']}: {row['error']}")
     return damaged
 
 
-def _is_damage(row: dict[str, Any]) -> bool:
+def _row_reports_damage(row: dict[str, Any]) -> bool:
     # An incomplete batch at the end is a write in progress, or the next start removes it.
     return "error" in row and not row["error"].endswith(": torn")
 

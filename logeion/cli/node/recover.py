@@ -13,10 +13,10 @@ from logeion.cli.kit.common import (
     CliError,
     F,
     check_platform_supported,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
-    run_client,
+    run_with_cluster_client,
     translate_file_errors,
     yes_option,
 )
@@ -107,12 +107,12 @@ def apply(files: tuple[Path, ...], lost: tuple[int, ...], config_file: Path, dat
     with _open_stopped_node(config_file, data) as survivor:
         reports = [_read_survivor_report(file) for file in files]
         node, voter = survivor.config.node.id, choose_first_voter(reports)
-        _check_generation(survivor, max(survivor.generation, *(report.generation for report in reports)))
+        _check_generation_increased(survivor, max(survivor.generation, *(report.generation for report in reports)))
         if survivor.build_report() not in reports:
             raise CliError(f"the report of node {node} is missing or out of date", "run `logeion recover inspect` here")
         if both := {report.node for report in reports}.intersection(lost):
             raise click.UsageError(f"node {min(both)} has a report, so it is not lost")
-        if voter not in survivor.config.voters():
+        if voter not in survivor.config.voter_addresses():
             raise CliError(f"cluster.voters lacks node {voter}, the only voter from now on", "add it on every node")
         print_out(f"node {voter} has the newest metadata, and becomes the only voter")
         if node == voter:
@@ -132,16 +132,18 @@ def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, boots
     The command refuses if the disk has records that the cluster lacks.
     """
     with _open_stopped_node(config_file, data) as survivor:
-        _check_generation(survivor, survivor.generation)
+        _check_generation_increased(survivor, survivor.generation)
         if not discard:
-            _check_no_loss(survivor.build_report(), bootstrap, timeout_s)
+            _check_rejoin_loses_no_records(survivor.build_report(), bootstrap, timeout_s)
         _prepare_as_follower(survivor, yes, uncompared=discard)
 
 
-def _check_no_loss(report: SurvivorReport, bootstrap: str, timeout_s: float) -> None:
+def _check_rejoin_loses_no_records(report: SurvivorReport, bootstrap: str, timeout_s: float) -> None:
     from logeion.cli.node.rejoining import find_records_only_on_node
 
-    if found := run_client(bootstrap, timeout_s, lambda cluster: find_records_only_on_node(cluster, report)):
+    if found := run_with_cluster_client(
+        bootstrap, timeout_s, lambda cluster: find_records_only_on_node(cluster, report)
+    ):
         for line in found:
             print_out(line)
         raise CliError(
@@ -162,7 +164,7 @@ def _read_survivor_report(file: Path) -> SurvivorReport:
         raise CliError(f"{file} is no report: {error}", "`logeion recover inspect` prints a report") from error
 
 
-def _check_generation(survivor: Survivor, old: int) -> None:
+def _check_generation_increased(survivor: Survivor, old: int) -> None:
     wanted = survivor.config.cluster.generation
     if wanted <= old:
         hint = f"set cluster.generation = {old + 1} on every node, which keeps the lost nodes out"
@@ -173,23 +175,23 @@ def _check_generation(survivor: Survivor, old: int) -> None:
 
 
 def _prepare_as_first_voter(survivor: Survivor, reports: list[SurvivorReport], lost: set[int], yes: bool) -> None:
-    from logeion.actors.controller.recovery import rewrite_image
+    from logeion.actors.controller.recovery import rewrite_image_for_recovery
 
     image = survivor.load_metadata_image()
     # Two survivors that each saw only their own report would become two clusters.
     if forgotten := image.brokers.keys() - lost - {report.node for report in reports}:
         raise CliError(f"node {min(forgotten)} has no report", f"add its report, or --lost {min(forgotten)}")
-    findings = rewrite_image(image, reports)
+    findings = rewrite_image_for_recovery(image, reports)
     for kind, names in findings._asdict().items():
         if names:
             print_out(f"{FINDINGS[kind]}: {' '.join(names)}")
-    confirm("Give up the records and settings that only the lost nodes have?", yes, unattended=False)
+    confirm_or_abort("Give up the records and settings that only the lost nodes have?", yes, unattended=False)
     survivor.become_only_voter(image)
     print_out(f"prepared: start this node. The old metadata log is in {survivor.old_metadata}")
 
 
 def _prepare_as_follower(survivor: Survivor, yes: bool, *, uncompared: bool = False) -> None:
-    confirm("Give up this node's vote, and its records that the new leaders lack?", yes, unattended=False)
+    confirm_or_abort("Give up this node's vote, and its records that the new leaders lack?", yes, unattended=False)
     if uncompared:
         survivor.mark_logs_to_set_aside()
     survivor.set_aside_metadata_log()

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import check_platform_supported, load_build, profile_option
+from logeion.cli.kit.common import check_platform_supported, load_compiled_or_plain_build, profile_option
 from logeion.cli.kit.paths import UserPath
 
 # Defaults for a cluster that differ from those of a single node.
@@ -52,7 +52,7 @@ def serve(
     ID@HOST:PORT with their cluster ports. The nodes may start in any order.
     """
     check_platform_supported()
-    load_build()
+    load_compiled_or_plain_build()
     if rate is not None and not join:
         raise click.UsageError("--throttle needs --join")
     from logeion.actors.tree import command

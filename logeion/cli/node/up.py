@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import check_platform_supported, load_build
+from logeion.cli.kit.common import check_platform_supported, load_compiled_or_plain_build
 from logeion.cli.kit.paths import UserPath
 
 
@@ -74,7 +74,7 @@ def up(
     With several nodes, one that exits is restarted. Without --ready-file, their start logs only warnings and errors.
     """
     check_platform_supported()
-    load_build()
+    load_compiled_or_plain_build()
     from logeion.actors.tree.command import run
     from logeion.actors.tree.options import Options
 
@@ -97,7 +97,9 @@ def up(
     from logeion.actors.tree import several_nodes
 
     again = options.format_command_line(nodes, fresh=True)
-    sys.exit(several_nodes.run(options, nodes, partial(print_startup_banner, again=again), restart=not no_restart))
+    sys.exit(
+        several_nodes.run_nodes(options, nodes, partial(print_startup_banner, again=again), restart=not no_restart)
+    )
 
 
 def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Path, again: str = "") -> None:
@@ -105,7 +107,7 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     from importlib.metadata import version
 
     from logeion.actors.node.http.access import url_with_token
-    from logeion.host import descendants, memory_used_bytes
+    from logeion.host import memory_used_bytes, pids_with_descendants
 
     kafka = [node["listeners"][0] for node in nodes]
     _, _, port = kafka[0].rpartition(":")
@@ -131,7 +133,7 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     click.echo()
     rows: list[tuple[str, ...]] = [("NODE", "ROLE", "LEADS", "ACTORS", "MEMORY", "ADVERTISES")]
     for node in nodes:
-        held = f"{memory_used_bytes(descendants([node['pid']])) / 2**20:.0f} MiB"
+        held = f"{memory_used_bytes(pids_with_descendants([node['pid']])) / 2**20:.0f} MiB"
         figures = (node["node"], node["role"], node["leads"], len(node["actors"]), held, node["advertises"])
         rows.append(tuple(map(str, figures)))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]

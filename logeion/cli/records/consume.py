@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Literal
 import click
 from click.core import ParameterSource
 
-from logeion.cli.kit.common import CliError, connection_options, parse_timestamp_ms, run_client
+from logeion.cli.kit.common import CliError, connection_options, parse_timestamp_ms, run_with_cluster_client
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.registry import registry_option
-from logeion.cli.kit.terminal import guard_stdout, print_err, stdout_is_terminal
+from logeion.cli.kit.registry import registry_url_option
+from logeion.cli.kit.terminal import print_err, stdout_is_terminal, translate_stdout_errors
 from logeion.cli.records.csv_options import parse_column_names, parse_separator
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ def _is_format_string(word: str) -> bool:
     "--no-formula-guard", is_flag=True,
     help="CSV: put no apostrophe before text that a spreadsheet would compute. Use it for databases and programs.",
 )  # fmt: skip
-@registry_option
+@registry_url_option
 @connection_options
 def consume(
     topics: tuple[str, ...],
@@ -127,7 +127,7 @@ def consume(
     begins at that offset in each partition that has it. With --committed, --from -N counts committed records. A format
     also takes %s for the value, and %%. The length of a missing key or value is -1.
     """
-    start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
+    start = parse_start_position(begin if begin is not None else "end" if follow and group is None else "start")
     if group is not None and (partitions or start.kind not in ("start", "end")):
         raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
     if output != "csv" and (key_column or columns or separator or bom or decimal or null or no_formula_guard):
@@ -146,7 +146,7 @@ def consume(
         except ValueError as cause:
             raise click.UsageError(f"--null: {cause}") from None
     else:
-        printer = _make_printer(form, output)
+        printer = _make_record_formatter(form, output)
     isolation: Isolation = "read_committed" if committed else "read_uncommitted"
     by_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
     limit_s = math.inf if by_default and (follow or group is not None) else timeout_s
@@ -168,14 +168,14 @@ def consume(
         ) as consumer:
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
-            _check_offset(consumer, ", ".join(topics), start)
-            printed = await _print_records(consumer, follow, lines, count or sys.maxsize, limit_s)
+            _check_start_offset_exists(consumer, ", ".join(topics), start)
+            printed = await _consume_and_print_records(consumer, follow, lines, count or sys.maxsize, limit_s)
             if not printed and begin and start.kind == "time":
                 print_err(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
 
-    with guard_stdout():
+    with translate_stdout_errors():
         pass  # reports a closed stdout before anything is read
-    run_client(bootstrap, timeout_s, consume_and_print)
+    run_with_cluster_client(bootstrap, timeout_s, consume_and_print)
 
 
 class _Lines:
@@ -210,7 +210,7 @@ def _may_have_schema_id(records: Sequence[Record]) -> bool:
     return False
 
 
-def _make_printer(form: str | None, output: str) -> BatchPrinter:
+def _make_record_formatter(form: str | None, output: str) -> BatchPrinter:
     from logeion.cli.records.record_format import format_value_lines, printer_for_format, printer_for_output
 
     if form is not None and output != "table":
@@ -228,9 +228,9 @@ def _make_printer(form: str | None, output: str) -> BatchPrinter:
     return lambda tp, records: b"".join([line(tp, record) for record in records])
 
 
-async def _print_records(consumer: Consumer, follow: bool, lines: _Lines, most: int, limit_s: float) -> int:
+async def _consume_and_print_records(consumer: Consumer, follow: bool, lines: _Lines, most: int, limit_s: float) -> int:
     """Returns the number of printed records."""
-    total = _remaining_offsets(consumer) if not follow and not stdout_is_terminal() else 0
+    total = _count_remaining_offsets(consumer) if not follow and not stdout_is_terminal() else 0
     done = 0
     with ProgressBar(min(total, most)) as progress:
         while some := await (_wait_for_new_records if follow else _poll_existing_records)(
@@ -242,21 +242,21 @@ async def _print_records(consumer: Consumer, follow: bool, lines: _Lines, most: 
                 done += len(shown)
                 if done == most:
                     return done
-            progress.update(done if most < total else total - _remaining_offsets(consumer), f"{done:,} records")
+            progress.update(done if most < total else total - _count_remaining_offsets(consumer), f"{done:,} records")
     return done
 
 
 async def _wait_for_new_records(
     consumer: Consumer, limit_s: float, *, bounded: bool
 ) -> list[tuple[Position, list[Record]]]:
-    """The next records, also if they are not published yet. Raises as ``_poll_timeouts`` does."""
-    waits = _poll_timeouts(limit_s)
+    """The next records, also if they are not published yet. Raises as ``_iter_poll_timeouts`` does."""
+    waits = _iter_poll_timeouts(limit_s)
     while not (some := await consumer.getchunks(timeout_s=next(waits), bounded=bounded)):
         pass
     return some
 
 
-def _poll_timeouts(limit_s: float) -> Iterator[float]:
+def _iter_poll_timeouts(limit_s: float) -> Iterator[float]:
     """The seconds of each short wait for a new record. Raises DeadlineError after ``limit_s``, and BrokenPipeError."""
     from logeion.client.errors import DeadlineError
 
@@ -277,14 +277,14 @@ async def _poll_existing_records(
 
     waited_s = 0.0
     while True:
-        left = _remaining_offsets(consumer)
+        left = _count_remaining_offsets(consumer)
         wait_s = limit_s - waited_s if waited_s else min(STALLED_S, limit_s)
         if (some := await consumer.getchunks(timeout_s=wait_s, bounded=bounded)) or consumer.finished:
             return some
-        if _remaining_offsets(consumer) != left:
+        if _count_remaining_offsets(consumer) != left:
             waited_s = 0.0
             continue
-        stalled = next(position for position in consumer.positions if not position.finished)
+        stalled = next(position for position in consumer.positions if not position.has_reached_stop_offset)
         what = f"offset {stalled.next_record} of {stalled.tp.topic}-{stalled.tp.partition}"
         hint = "`logeion cluster health` may name the cause"
         if waited_s or wait_s == limit_s:
@@ -318,7 +318,7 @@ async def _consume_in_group(
         client_rack=rack,
     ) as member:
         while left:
-            waits = _poll_timeouts(limit_s)
+            waits = _iter_poll_timeouts(limit_s)
             while not (batch := member.ready_batch(min(left, member.max_records))):
                 await member.fill(next(waits))
                 if lines.needs_header:
@@ -330,12 +330,12 @@ async def _consume_in_group(
             left -= len(batch)
 
 
-def _remaining_offsets(consumer: Consumer) -> int:
+def _count_remaining_offsets(consumer: Consumer) -> int:
     """The number of offsets from the positions to the ends of the partitions."""
     return sum(max(0, (position.stop_at or 0) - position.next_record) for position in consumer.positions)
 
 
-def _check_offset(consumer: Consumer, topic: str, start: Start) -> None:
+def _check_start_offset_exists(consumer: Consumer, topic: str, start: Start) -> None:
     """Raises CliError for an offset that no partition has reached."""
     positions = consumer.positions
     if start.kind == "offset" and all(position.next_record < start.value for position in positions):
@@ -348,7 +348,7 @@ def _check_offset(consumer: Consumer, topic: str, start: Start) -> None:
 
 
 def _write_stdout(lines: bytes) -> None:
-    with guard_stdout() as stdout:
+    with translate_stdout_errors() as stdout:
         if hasattr(stdout, "buffer") and not stdout_is_terminal():
             stdout.buffer.write(lines)
         else:
@@ -366,7 +366,7 @@ def is_stdout_pipe_closed() -> bool:
     return any(events & (select.POLLERR | select.POLLHUP) for _, events in watched.poll(0))
 
 
-def parse_start(text: str) -> Start:
+def parse_start_position(text: str) -> Start:
     """``start``, ``end``, an offset, ``-N`` or ``@TIME``. Raises click.UsageError."""
     from logeion.client.positions import Start
 

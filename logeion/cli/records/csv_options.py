@@ -104,7 +104,7 @@ def csv_options(command: F) -> F:
     return command
 
 
-def reader_options(is_csv: bool, given: dict[str, Any]) -> Options | None:
+def build_reader_options(is_csv: bool, given: dict[str, Any]) -> Options | None:
     """The values of these flags as the reader's options; None for other input. Raises a usage error."""
     if not is_csv:
         for parameter in click.get_current_context().command.params:

@@ -59,9 +59,9 @@ def apply_subject_schemas(
 
 
 def _subject_data_type(subject: Subject) -> Kind:
-    from logeion.client.frames.of_schemas import kind_of_schema
+    from logeion.client.frames.of_schemas import column_type_of_schema
 
-    return kind_of_schema(subject.schema, subject.indexes)
+    return column_type_of_schema(subject.schema, subject.indexes)
 
 
 def _make_value_encoder(subject: Subject) -> Convert:

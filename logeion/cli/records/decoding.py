@@ -107,7 +107,9 @@ class Decoding:
             put_with_eviction(self._decimals, schema_id, _decimal_field_names(self._schemas[schema_id]))
             del self._asked[schema_id]
         schema = self._schemas[schema_id]
-        return schema_id, _as_json(schema.decode(*framed.payload_and_indexes(schema.format, schema.index_paths)))
+        return schema_id, _as_json(
+            schema.decode(*framed.payload_and_indexes(schema.format, schema.message_index_paths))
+        )
 
     def _warn_undecodable_once(self, what: str, error: Exception) -> None:
         if not self._noted:

@@ -11,7 +11,7 @@ from logeion.cli.records.record_json import Encode
 from logeion.client.codecs import parse_registry_schema
 from logeion.client.registry.api import Registry
 from logeion.schemas import Schema
-from logeion.schemas.json_input import json_encoder
+from logeion.schemas.json_input import make_json_to_wire_encoder
 
 
 class Subject(NamedTuple):
@@ -25,7 +25,7 @@ class Subject(NamedTuple):
     encode: Encode
 
 
-async def load_subject(
+async def load_subject_encoder(
     registry: Registry, subject: str, version: int | None = None, message: str | None = None
 ) -> Subject:
     """The subject's latest version, unless one is given."""
@@ -34,4 +34,4 @@ async def load_subject(
     if message is not None and stored.format != "PROTOBUF":
         raise click.UsageError(f"--message is for Protobuf, but {subject} is {stored.format}")
     indexes = (0,) if message is None else schema.message_indexes_of(message)
-    return Subject(schema, tuple(indexes), json_encoder(schema, stored.id, indexes))
+    return Subject(schema, tuple(indexes), make_json_to_wire_encoder(schema, stored.id, indexes))

@@ -37,7 +37,7 @@ class Fingerprint:
         self._file, self._before = hashlib.sha256(), hashlib.sha256()
         self._lists = {-1: hashlib.sha256()} if joins else {}
 
-    def add(self, data: bytes) -> None:
+    def hash_chunk(self, data: bytes) -> None:
         """Takes the next piece of the input. An empty piece ends a file."""
         self.size += len(data)
         if self._lists and (len(self.files) >= GAPS_FILES or self.size > GAPS_BYTES):
@@ -62,11 +62,11 @@ class Checked(NamedTuple):
     largest: int
 
 
-def check_sizes(files: Sequence[IO[bytes]], items: ItemSource, limit: int, compression: str) -> None:
+def check_record_sizes(files: Sequence[IO[bytes]], items: ItemSource, limit: int, compression: str) -> None:
     """Raises CliError for a record that alone makes a batch of more than ``limit`` bytes."""
 
     def check_record_size(item: Item) -> None:
-        if may_exceed(record_size_upper_bound(item.key, item.value, item.headers), limit):
+        if may_exceed_batch_limit(record_size_upper_bound(item.key, item.value, item.headers), limit):
             size = Encoded([(0, item.key, item.value, item.headers)], CODECS[compression]).size
             if size > limit:
                 raise BadLineError(
@@ -77,7 +77,7 @@ def check_sizes(files: Sequence[IO[bytes]], items: ItemSource, limit: int, compr
     prescan_input(files, items, check_record_size)
 
 
-def may_exceed(size: int, limit: int) -> bool:
+def may_exceed_batch_limit(size: int, limit: int) -> bool:
     """Whether a record of this size may be too large. Compression can add a little."""
     return size * 1.2 + 2 * BATCH_OVERHEAD > limit
 
@@ -101,7 +101,7 @@ def prescan_input(
                 data = b"-"
                 while data:
                     data = read_available(file)
-                    fingerprint.add(data)
+                    fingerprint.hash_chunk(data)
                     if copy:
                         copy.write(data)
                         copy.flush()

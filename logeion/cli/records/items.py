@@ -102,7 +102,7 @@ class Items:
         if not data:
             self._finish_file()
 
-    def skip_remaining(self, data: bytes | None = None) -> int:
+    def discard_remaining_records(self, data: bytes | None = None) -> int:
         """Drops the records that ``parse_chunk`` has not returned, and any in ``data``. Returns their count."""
         if data is not None:
             with suppress(BadLineError):
@@ -118,7 +118,9 @@ class Items:
         try:
             lines = self._lines.feed(data) if data else self._lines.flush()
             if self._form.json:
-                lines = self._objects.join_multiline_objects(lines) + ([] if data else self._objects.flush())
+                lines = self._objects.join_multiline_objects(lines) + (
+                    [] if data else self._objects.flush_incomplete_object()
+                )
         except UnreadableError as error:
             self._number += 1
             raise BadLineError(f"{self.input_location}: {error}", error.hint) from None
@@ -150,7 +152,7 @@ class Items:
         try:
             return encode(text)
         except ValueError as cause:
-            hint = _layout_hint(text.strip(), str(cause)) or BY_SCHEMA
+            hint = _text_format_hint(text.strip(), str(cause)) or BY_SCHEMA
             raise BadLineError(f"{part}{self.input_location}: {cause}", hint) from None
 
     def _parse_key_value_line(self, line: bytes) -> Item | None:
@@ -169,7 +171,7 @@ class Items:
         try:
             item = parse_record_line(line, self._form.encode_key, self._form.encode_value)
         except ValueError as cause:
-            hint = BY_SCHEMA if isinstance(cause, PayloadError) else _json_hint(line.strip(), str(cause))
+            hint = BY_SCHEMA if isinstance(cause, PayloadError) else _json_error_hint(line.strip(), str(cause))
             raise BadLineError(f"{self.input_location}: {cause}", hint) from None
         if self._form.partition is not None:
             item = item._replace(partition=self._form.partition)
@@ -178,7 +180,7 @@ class Items:
         return item
 
 
-def _layout_hint(line: bytes, cause: str) -> str:
+def _text_format_hint(line: bytes, cause: str) -> str:
     """The hint for a text that is not one JSON value a line in UTF-8; empty if that does not seem to be the cause."""
     if "UTF-8" in cause.upper():
         return "convert the text to UTF-8 first; from Windows' usual encoding: iconv -f CP1252 -t UTF-8"
@@ -189,9 +191,9 @@ def _layout_hint(line: bytes, cause: str) -> str:
     return ""
 
 
-def _json_hint(line: bytes, cause: str) -> str:
+def _json_error_hint(line: bytes, cause: str) -> str:
     """The hint for the most likely reason why a line is not a record."""
-    if hint := _layout_hint(line, cause):
+    if hint := _text_format_hint(line, cause):
         return hint
     if "decoded by a schema" in cause:
         return "encode it anew with --subject or --key-subject; or remove the schema's id to publish the JSON as text"

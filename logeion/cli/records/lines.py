@@ -152,7 +152,7 @@ def unescape_separator(text: str) -> bytes:
         if text[at] == "\\" and following in ESCAPES and following:
             found += ESCAPES[following]
             at += 2
-        elif text[at] == "\\" and following == "x" and _is_hex(text[at + 2 : at + 4]):
+        elif text[at] == "\\" and following == "x" and _is_hex_byte(text[at + 2 : at + 4]):
             found.append(int(text[at + 2 : at + 4], 16))
             at += 4
         else:
@@ -161,5 +161,5 @@ def unescape_separator(text: str) -> bytes:
     return bytes(found)
 
 
-def _is_hex(text: str) -> bool:
+def _is_hex_byte(text: str) -> bool:
     return len(text) == 2 and all(letter in "0123456789abcdefABCDEF" for letter in text)

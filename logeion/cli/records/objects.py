@@ -28,21 +28,21 @@ class Objects:
         """As many lines as were given. Raises UnreadableError."""
         if not self._open and b"{" not in lines:
             return lines
-        return [self._append_line(line) if self._open or line == b"{" else line for line in lines]
+        return [self._add_line_to_open_object(line) if self._open or line == b"{" else line for line in lines]
 
-    def flush(self) -> list[bytes]:
+    def flush_incomplete_object(self) -> list[bytes]:
         """The object that lacks its end, if there is one."""
         rest, self._open = bytes(self._open), bytearray()
         return [rest] if rest else []
 
-    def _append_line(self, line: bytes) -> bytes:
+    def _add_line_to_open_object(self, line: bytes) -> bytes:
         if len(self._open) + len(line) > self._max:
             self._open = bytearray()
             raise UnreadableError(f"an object is longer than {self._max // 2**20} MiB", "end it with the line }")
         self._open += line + b"\n"
         if line.rstrip() != b"}":
             return b""
-        [whole] = self.flush()
+        [whole] = self.flush_incomplete_object()
         with suppress(ValueError, RecursionError):  # the reader of the line says what is wrong
             return msgspec.json.format(whole, indent=-1)
         return whole

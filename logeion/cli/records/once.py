@@ -64,7 +64,9 @@ class Once:
             return "the transaction may be committed; a second try doubles nothing"
         return "the transaction is not committed"
 
-    async def publish(self, cluster: Cluster, publishing: Publishing, settings: dict[str, Any]) -> None:
+    async def publish_unpublished_files(
+        self, cluster: Cluster, publishing: Publishing, settings: dict[str, Any]
+    ) -> None:
         """Publishes the files that no earlier try has published. Raises CliError and BadLineError."""
         topic_id = (await cluster.topic(self._topic)).topic_id
         own = [receipt_group_name(digest, self._topic, topic_id) for digest in self._fingerprint.files]
@@ -78,13 +80,13 @@ class Once:
             "max_block_ms": settings["delivery_timeout_ms"],
         }
 
-        async def fence(name: str) -> None:
+        async def fence_transactional_id(name: str) -> None:
             async with Producer(cluster, transactional_id=name, **settings) as fencing:
                 await fencing.transactions.begin(())
 
         try:
             other = [receipt_name_with_topic(name, self._topic) for name in own]
-            if not await _fence_if_authorized(cluster, joined[len(own) - 1, -1], fence):
+            if not await _fence_if_authorized(cluster, joined[len(own) - 1, -1], fence_transactional_id):
                 own, other = other, own
             self._other_names = dict(zip(own, other, strict=True))
             found = await self._find_existing_receipts(cluster, own, stable=False)
@@ -93,12 +95,12 @@ class Once:
             async with Producer(cluster, transactional_id=name, **settings) as producer:
                 await producer.prepare(self._topic)
                 await producer.transactions.begin(())  # ends the transaction of an earlier try
-                await for_each_concurrently(others, fence)
+                await for_each_concurrently(others, fence_transactional_id)
                 if not (new := await self._select_unpublished_files(cluster, publishing, own, joined)):
                     return
                 await self._send_files_and_receipts(cluster, producer, publishing, new)
                 # A try that begins from now on waits for these receipts. One that began meanwhile must end here.
-                await for_each_concurrently(new.keys() - {name}, fence)
+                await for_each_concurrently(new.keys() - {name}, fence_transactional_id)
                 await self._check_not_yet_published(cluster, new, stable=False)
                 self._committing = True
                 await producer.transactions.commit()
@@ -127,7 +129,7 @@ class Once:
                 raise offsets
         return {name for name, offsets in found.items() if offsets} - self._hidden
 
-    async def _receipt_offsets(self, cluster: Cluster) -> dict[TopicPartition, int]:
+    async def _fetch_receipt_offsets(self, cluster: Cluster) -> dict[TopicPartition, int]:
         """A receipt's offset. Any would do, but a late one shows little lag."""
         return {self._first: (await fetch_record_end_offsets(cluster, [self._first])).get(self._first, 0)}
 
@@ -150,7 +152,7 @@ class Once:
             elif new.setdefault(name, at) != at:
                 print_err(f"note: {file} is left out, because it has the same bytes as {publishing.names[new[name]]}")
         if published := set(own) - new.keys():
-            calls, offsets = GroupOffsets(cluster), await self._receipt_offsets(cluster)
+            calls, offsets = GroupOffsets(cluster), await self._fetch_receipt_offsets(cluster)
             await for_each_concurrently(published, lambda name: calls.commit(name, offsets))
         if new and self._hidden:
             print_err("note: imports with other permissions are not checked: this user may not describe their receipts")
@@ -161,13 +163,13 @@ class Once:
     ) -> None:
         sent = Fingerprint()
         publishing.keep_only_files(list(new.values()))
-        publishing.on_read = sent.add
+        publishing.on_read = sent.hash_chunk
         await publishing.run(producer)
         if sent.files != [self._fingerprint.files[at] for at in new.values()]:
             raise CliError(
                 f"the input has changed meanwhile; {self.format_commit_status()}", "wait until the file is written"
             )
-        offsets = await self._receipt_offsets(cluster)
+        offsets = await self._fetch_receipt_offsets(cluster)
         await self._check_not_yet_published(cluster, new, stable=True)
         for name in new:
             await producer.transactions.send_offsets(offsets, name)

@@ -17,12 +17,12 @@ from logeion.cli.kit.common import (
     format_count,
     output_option,
     print_json,
-    run_client,
+    run_with_cluster_client,
 )
 from logeion.cli.kit.paths import UserFile
-from logeion.cli.kit.registry import registry_option, run_with_registry
+from logeion.cli.kit.registry import registry_url_option, run_with_registry
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
-from logeion.cli.records.csv_options import csv_options, reader_options
+from logeion.cli.records.csv_options import build_reader_options, csv_options
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -115,7 +115,7 @@ def _parse_headers(
 @click.option("--dry-run", is_flag=True, help="Publish nothing: show what was guessed, and the first records.")
 @csv_options
 @output_option
-@registry_option
+@registry_url_option
 @connection_options
 def produce(
     topic: str,
@@ -164,7 +164,7 @@ def produce(
         raise click.UsageError("--transaction-timeout needs --transaction")
     if transaction and acks != "all":
         raise click.UsageError("--transaction needs --acks all")
-    options = reader_options(form == "csv", of_csv)
+    options = build_reader_options(form == "csv", of_csv)
     if key is not None and of_csv["key_column"] is not None:
         raise click.UsageError("-k and --key-column both give the key: leave one out")
     if key_subject and key is None and key_separator is None and form != "json" and of_csv["key_column"] is None:
@@ -172,7 +172,7 @@ def produce(
     subjects: tuple[Subject | None, Subject | None] = None, None
     if subject is not None or key_subject is not None:
         subjects = run_with_registry(
-            bootstrap, timeout_s, partial(_load_subjects, subject, schema_version, message, key_subject)
+            bootstrap, timeout_s, partial(_load_value_and_key_subjects, subject, schema_version, message, key_subject)
         )
     if not files and stdin_is_terminal():
         print_err("type a record on each line; end with Ctrl-D")
@@ -215,16 +215,18 @@ def produce(
             "delivery_timeout_ms": int(timeout_s * 1000),
         }
         if once is not None:
-            await once.publish(cluster, publishing, settings)
+            await once.publish_unpublished_files(cluster, publishing, settings)
             return
         if rows:
-            from logeion.cli.records.first_pass import check_sizes, may_exceed
+            from logeion.cli.records.first_pass import check_record_sizes, may_exceed_batch_limit
             from logeion.client.producer.record_bytes import record_size_upper_bound
             from logeion.client.producer.too_large import fetch_max_message_bytes
 
             limit = await fetch_max_message_bytes(cluster, topic)
-            if limit is not None and may_exceed(largest + record_size_upper_bound(None, None, headers), limit):
-                check_sizes(sources, items(names), limit, compression)
+            if limit is not None and may_exceed_batch_limit(
+                largest + record_size_upper_bound(None, None, headers), limit
+            ):
+                check_record_sizes(sources, items(names), limit, compression)
         async with Producer(cluster, **settings) as producer:
             await producer.prepare(topic)
             await publishing.run(producer)
@@ -235,7 +237,7 @@ def produce(
         return outcome.format_summary() if once is None else once.format_commit_status()
 
     try:
-        run_client(bootstrap, timeout_s, publish_input)
+        run_with_cluster_client(bootstrap, timeout_s, publish_input)
     except KeyboardInterrupt:
         print_err(f"interrupted: {format_summary()}")
         raise
@@ -255,15 +257,15 @@ def produce(
     _raise_if_records_failed(outcome)
 
 
-async def _load_subjects(
+async def _load_value_and_key_subjects(
     subject: str | None, version: int | None, message: str | None, key_subject: str | None, registry: Registry
 ) -> tuple[Subject | None, Subject | None]:
     """The subjects of values and of keys."""
-    from logeion.cli.records.encoding import load_subject
+    from logeion.cli.records.encoding import load_subject_encoder
 
     return (
-        None if subject is None else await load_subject(registry, subject, version, message),
-        None if key_subject is None else await load_subject(registry, key_subject),
+        None if subject is None else await load_subject_encoder(registry, subject, version, message),
+        None if key_subject is None else await load_subject_encoder(registry, key_subject),
     )
 
 

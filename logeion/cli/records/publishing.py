@@ -11,7 +11,7 @@ from typing import IO
 
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
-from logeion.cli.kit.terminal import flush, print_err, print_out
+from logeion.cli.kit.terminal import flush_stdout, print_err, print_out
 from logeion.cli.records.feed import Feed, total_bytes
 from logeion.cli.records.items import BadLineError, Items, ItemSource
 from logeion.cli.records.outcome import Outcome
@@ -76,7 +76,7 @@ class Publishing:
         feed = Feed(self._sources)
         try:
             with ProgressBar(self._total) as progress:
-                await self._publish(producer, feed, progress)
+                await self._publish_input_records(producer, feed, progress)
             await producer.flush()
         except BadLineError:
             await producer.flush()
@@ -94,7 +94,7 @@ class Publishing:
         finally:
             self.outcome.count_rest_as_unanswered()
 
-    async def _publish(self, producer: Producer, feed: Feed, progress: ProgressBar) -> None:
+    async def _publish_input_records(self, producer: Producer, feed: Feed, progress: ProgressBar) -> None:
         outcome, topic, place = self.outcome, self._topic, producer.place
         done, clock = 0, time.monotonic
         while (piece := await self._read_next_chunk(feed)) is not None:
@@ -121,7 +121,9 @@ class Publishing:
                     self._said.append(Delivery(batch, index, stamp))
             outcome.unsent = 0
             done += len(piece)
-            if self.due_records is not None and (warning := await self.due_records.check_age(topic, now - oldest)):
+            if self.due_records is not None and (
+                warning := await self.due_records.warning_if_past_retention(topic, now - oldest)
+            ):
                 print_err(f"warning: {warning}")
             if self._each:
                 await producer.flush()
@@ -130,7 +132,7 @@ class Publishing:
                 await asyncio.sleep(0)
             outcome.count_finished_batches()
             if producer.transaction_state is not None:
-                producer.transaction_state.raise_failure()
+                producer.transaction_state.raise_if_failed()
             if outcome.first_error is not None and not self._warned:
                 self._warned = True
                 print_err(f"not published: {said(outcome.first_error)}; other records are still being published")
@@ -170,7 +172,7 @@ class Publishing:
                 where = delivery.result()
                 print_out(f"-> {where.topic}[{where.partition}] @ {where.offset if where.offset >= 0 else '?'}")
         self._said.clear()
-        flush()
+        flush_stdout()
 
     async def _count_unsent_records(self, feed: Feed) -> None:
         """Counts the records that were not sent.
@@ -181,7 +183,7 @@ class Publishing:
         if not isinstance(self.items, Items):
             self.outcome.more = True  # rows of CSV cannot be counted without reading them
             return
-        rest = self.items.skip_remaining()
+        rest = self.items.discard_remaining_records()
         until = time.monotonic() + COUNTING_S
         while feed.has_chunk_ready or self._total is not None:
             try:
@@ -190,7 +192,7 @@ class Publishing:
                 break  # only the first error is reported
             if data is None:
                 break
-            rest += self.items.skip_remaining(data)
+            rest += self.items.discard_remaining_records(data)
             if time.monotonic() > until:
                 self.outcome.more = True
                 break

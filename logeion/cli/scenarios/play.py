@@ -36,7 +36,7 @@ def run_scenario(scenario: Scenario, bootstrap: str, inject: Inject) -> Scenario
     name, settings = f"chaos-{secrets.token_hex(2)}", scenario.load
     config = {
         "request_timeout_ms": REQUEST_TIMEOUT_MS,
-        **profiles.current_profile().settings(),
+        **profiles.current_profile().client_settings(),
         "bootstrap_servers": bootstrap,
     }
     try:

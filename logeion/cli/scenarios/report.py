@@ -11,7 +11,7 @@ from itertools import pairwise
 import msgspec
 
 from logeion.cli.kit.common import format_count
-from logeion.cli.kit.screen import align_columns, print_once, text_cell
+from logeion.cli.kit.screen import align_columns, escaped_text_cell, print_screen_once
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.kit.units import format_duration
 
@@ -126,7 +126,7 @@ def print_report(report: ScenarioReport) -> None:
         for step in report.steps
     ]
     heads = (">AT", ">WRITE GAP", ">READ GAP", ">ERRORS", ">RECOVERED", "FAULT")
-    print_once(lambda width, height: align_columns(heads, [list(map(text_cell, row)) for row in rows]))
+    print_screen_once(lambda width, height: align_columns(heads, [list(map(escaped_text_cell, row)) for row in rows]))
     for name, number in sum((Counter(step.errors) for step in report.steps), Counter[str]()).items():
         print_out(f"clients saw {name} {format_count(number, 'time')}")
     print_out(

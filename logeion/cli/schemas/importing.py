@@ -22,9 +22,9 @@ class Contents(NamedTuple):
     levels: dict[str, str]  # compatibility levels, by their path in the API
 
 
-async def read_contents(source: Registry) -> Contents:
+async def read_registry_contents(source: Registry) -> Contents:
     try:
-        subjects = await source.call("GET", "/subjects?deleted=true", list[str])
+        subjects = await source.request_with_retries("GET", "/subjects?deleted=true", list[str])
     except RegistryError:
         print_err(
             "the source takes no profile's settings: use USER:PASSWORD@ in its URL, --source-token or SSL_CERT_FILE"
@@ -34,8 +34,10 @@ async def read_contents(source: Registry) -> Contents:
     for subject in subjects:
         path = f"{subject_path(subject)}/versions"
         live = await _get_or_empty(source, path, set[int])
-        for number in await source.call("GET", f"{path}?deleted=true", list[int]):
-            schemas[subject, number] = await source.call("GET", f"{path}/{number}?deleted=true", dict[str, Any])
+        for number in await source.request_with_retries("GET", f"{path}?deleted=true", list[int]):
+            schemas[subject, number] = await source.request_with_retries(
+                "GET", f"{path}/{number}?deleted=true", dict[str, Any]
+            )
             if number not in live:
                 deleted.add((subject, number))
     for path in ("/config", *map(config_path, subjects)):
@@ -46,7 +48,7 @@ async def read_contents(source: Registry) -> Contents:
 
 async def _get_or_empty(source: Registry, path: str, shape: type[T]) -> T:
     try:
-        return await source.call("GET", path, shape)
+        return await source.request_with_retries("GET", path, shape)
     except RegistryError as error:
         if error.status != 404:
             raise
@@ -69,10 +71,12 @@ def sort_by_references(schemas: dict[Version, dict[str, Any]]) -> dict[Version, 
     raise CliError(f"the source registry has {problem}", "nothing was imported; repair the source first")
 
 
-async def write_contents(target: Registry, contents: Contents) -> None:
+async def import_registry_contents(target: Registry, contents: Contents) -> None:
     """The mode stays IMPORT after a failure. So no producer takes an id, and a second run can continue."""
-    is_resumed = (await target.call("GET", "/mode", dict[str, Any])).get("mode") == "IMPORT"
-    subjects = await target.call("GET", "/subjects?deleted=true", set[str])  # a soft-deleted version keeps its id
+    is_resumed = (await target.request_with_retries("GET", "/mode", dict[str, Any])).get("mode") == "IMPORT"
+    subjects = await target.request_with_retries(
+        "GET", "/subjects?deleted=true", set[str]
+    )  # a soft-deleted version keeps its id
     if is_resumed:
         subjects -= {subject for subject, _ in contents.schemas}
     if subjects:
@@ -80,19 +84,19 @@ async def write_contents(target: Registry, contents: Contents) -> None:
             f"the target registry already has subjects, such as {min(subjects)!r}",
             "name an empty registry by --registry URL; a deleted subject counts until it is deleted with --permanent",
         )
-    await target.call("PUT", "/mode", object, {"mode": "IMPORT"})
+    await target.request_with_retries("PUT", "/mode", object, {"mode": "IMPORT"})
     try:
         for (subject, number), schema in contents.schemas.items():
             step = f"version {number} of {subject}"
-            await target.register(subject, schema)
+            await target.register_schema(subject, schema)
         # Old records may name a soft-deleted version, so it is imported and then deleted again.
         for subject, number in filter(contents.deleted.__contains__, reversed(contents.schemas)):
             step = f"the deletion of version {number} of {subject}"
-            await target.call("DELETE", f"{subject_path(subject)}/versions/{number}", object)
+            await target.request_with_retries("DELETE", f"{subject_path(subject)}/versions/{number}", object)
         step = "the compatibility levels"
         for path, level in contents.levels.items():
-            await target.call("PUT", path, object, {"compatibility": level})
+            await target.request_with_retries("PUT", path, object, {"compatibility": level})
     except RegistryError:
         print_err(f"stopped at {step}; the target stays in the mode IMPORT until a new run of this command succeeds")
         raise
-    await target.call("PUT", "/mode", object, {"mode": "READWRITE"})
+    await target.request_with_retries("PUT", "/mode", object, {"mode": "READWRITE"})

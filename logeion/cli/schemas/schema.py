@@ -14,7 +14,7 @@ from logeion.cli.kit.common import (
     UNHEALTHY,
     CliError,
     F,
-    confirm,
+    confirm_or_abort,
     connection_options,
     format_count,
     output_option,
@@ -25,13 +25,19 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.registry import (
     format_registry_command,
     print_target_registry,
-    registry_option,
+    registry_url_option,
     require_schema_version,
     run_with_registry,
     subject_not_found_error,
     suggest_similar_subject,
 )
-from logeion.cli.kit.terminal import escape_to_single_line, guard_stdout, print_err, print_out, stdout_is_terminal
+from logeion.cli.kit.terminal import (
+    escape_to_single_line,
+    print_err,
+    print_out,
+    stdout_is_terminal,
+    translate_stdout_errors,
+)
 from logeion.schemas.compatibility import LEVELS
 
 if TYPE_CHECKING:
@@ -50,7 +56,7 @@ def _validate_subject(context: click.Context, argument: click.Parameter, subject
 
 
 def _shared_options(command: F) -> F:
-    return output_option(registry_option(connection_options(command)))
+    return output_option(registry_url_option(connection_options(command)))
 
 
 def _type_option(command: F) -> F:
@@ -105,12 +111,16 @@ async def _fetch_latest_versions(registry: Registry, pattern: str) -> list[Store
     from logeion.client.errors import RegistryError
     from logeion.client.registry.api import NO_SUBJECT, Stored
 
-    subjects = sorted(name for name in await registry.call("GET", "/subjects", list[str]) if fnmatchcase(name, pattern))
+    subjects = sorted(
+        name
+        for name in await registry.request_with_retries("GET", "/subjects", list[str])
+        if fnmatchcase(name, pattern)
+    )
     latest: dict[str, Stored] = {}
     if len(subjects) > ASKED_AT_ONCE:
         # Some registries lack this route, and others cut its answer short.
         with contextlib.suppress(RegistryError):
-            listed = await registry.call("GET", "/schemas?latestOnly=true", list[Stored])
+            listed = await registry.request_with_retries("GET", "/schemas?latestOnly=true", list[Stored])
             latest = {stored.subject: stored for stored in sorted(listed, key=lambda stored: stored.version)}
     missing = [subject for subject in subjects if subject not in latest]
 
@@ -148,9 +158,9 @@ def show(
 
     async def fetch_schema_details(registry: Registry) -> tuple[Stored, dict[str, Any]]:
         if subject is None:
-            return await registry.call("GET", f"/schemas/ids/{schema_id}", Stored), {"id": schema_id}
+            return await registry.request_with_retries("GET", f"/schemas/ids/{schema_id}", Stored), {"id": schema_id}
         stored = await require_schema_version(registry, subject, version)
-        versions = await registry.call("GET", f"{subject_path(subject)}/versions", list[int])
+        versions = await registry.request_with_retries("GET", f"{subject_path(subject)}/versions", list[int])
         facts = {"subject": subject, "version": stored.version, "versions": versions, "id": stored.id}
         return stored, facts | {"compatibility": await _fetch_compatibility_level(registry, subject)}
 
@@ -172,7 +182,7 @@ def show(
 async def _fetch_compatibility_level(registry: Registry, subject: str) -> str:
     from logeion.client.registry.api import config_path
 
-    config = await registry.call("GET", f"{config_path(subject)}?defaultToGlobal=true", dict[str, Any])
+    config = await registry.request_with_retries("GET", f"{config_path(subject)}?defaultToGlobal=true", dict[str, Any])
     return str(config.get("compatibilityLevel"))
 
 
@@ -233,9 +243,9 @@ def register(
         await _warn_of_unit_changes(registry, subject, source, found)
         body = await _build_request_body(registry, found, references, register=True)
         if level is not None:
-            await registry.call("PUT", config_path(subject), object, {"compatibility": level})
+            await registry.request_with_retries("PUT", config_path(subject), object, {"compatibility": level})
             print_err(f"the compatibility of {subject} is now {level}")
-        await registry.register(subject, body)
+        await registry.register_schema(subject, body)
         return await registry.find_version(subject, body)
 
     stored = run_with_registry(bootstrap, timeout_s, register_schema)
@@ -265,13 +275,13 @@ def check(
 
     found = load_schema(source, codec, subject)
 
-    async def check_schema(registry: Registry) -> tuple[list[str], str]:
+    async def check_schema_compatibility(registry: Registry) -> tuple[list[str], str]:
         await _warn_of_unit_changes(registry, subject, source, found)
         return await _check_compatibility(
             registry, subject, await _build_request_body(registry, found, references, register=False)
         )
 
-    reasons, verdict = run_with_registry(bootstrap, timeout_s, check_schema)
+    reasons, verdict = run_with_registry(bootstrap, timeout_s, check_schema_compatibility)
     if output == "json":
         print_json({"subject": subject, "compatible": not reasons, "reasons": reasons})
     else:
@@ -304,7 +314,7 @@ async def _check_compatibility(registry: Registry, subject: str, body: dict[str,
         is_new = error.code == NO_SUBJECT
     path = f"/compatibility{subject_path(subject)}/versions?verbose=true"
     try:
-        answer = await registry.call("POST", path, dict[str, Any], body)
+        answer = await registry.request_with_retries("POST", path, dict[str, Any], body)
     except RegistryError as error:
         if error.code != NO_SUBJECT:
             raise
@@ -366,7 +376,7 @@ def _print_coloured(line: str, colour: str | None) -> None:
     if colour is None or not stdout_is_terminal() or "NO_COLOR" in os.environ:
         print_out(line)
         return
-    with guard_stdout():
+    with translate_stdout_errors():
         click.secho(escape_to_single_line(line), fg=colour)
 
 
@@ -381,7 +391,7 @@ async def _load_schemas_to_diff(
     latest = await require_schema_version(registry, subject, None, serialized=True)
     sides = given or [latest.version]
     if len(sides) == 1:
-        versions = await registry.call("GET", f"{subject_path(subject)}/versions", list[int])
+        versions = await registry.request_with_retries("GET", f"{subject_path(subject)}/versions", list[int])
         new = sides[0]
         before = [version for version in versions if not isinstance(new, int) or version < new]
         if not before:
@@ -423,12 +433,12 @@ def delete(
     what = subject if version is None else f"version {version} of {subject}"
     question = f"Delete {what} for good, so that its records cannot be read?" if permanent else f"Delete {what}?"
     print_target_registry()
-    confirm(question, yes, unattended=not permanent)
+    confirm_or_abort(question, yes, unattended=not permanent)
     path = subject_path(subject) + ("" if version is None else f"/versions/{version}")
 
     async def delete_subject_or_version(registry: Registry) -> Any:
         try:
-            deleted = await registry.call("DELETE", path, object)
+            deleted = await registry.request_with_retries("DELETE", path, object)
         except RegistryError as error:
             if error.code == NO_SUBJECT:
                 raise await subject_not_found_error(registry, subject) from None
@@ -437,7 +447,7 @@ def delete(
             if not permanent:
                 hint = f"`{format_registry_command(f'schema delete {subject} --permanent')}` also drops the schemas"
                 raise CliError(f"{what} is deleted already", "" if version else hint, NOT_FOUND) from None
-        return await registry.call("DELETE", f"{path}?permanent=true", object) if permanent else deleted
+        return await registry.request_with_retries("DELETE", f"{path}?permanent=true", object) if permanent else deleted
 
     answer = run_with_registry(bootstrap, timeout_s, delete_subject_or_version)
     versions = answer if isinstance(answer, list) else [answer]
@@ -460,7 +470,7 @@ def import_(source_url: str, source_token: str | None, output: str, bootstrap: s
     Ids, versions and compatibility levels are kept. SOURCE_URL may hold USER:PASSWORD@ before its host. The source is
     only read, and gets none of the profile's credentials.
     """
-    from logeion.cli.schemas.importing import read_contents, write_contents
+    from logeion.cli.schemas.importing import import_registry_contents, read_registry_contents
     from logeion.client.net.cluster import Cluster
     from logeion.client.registry.api import Registry
     from logeion.errors import ConfigError
@@ -475,8 +485,8 @@ def import_(source_url: str, source_token: str | None, output: str, bootstrap: s
             source = Registry(Cluster(bootstrap, settings=settings), timeout_s, patient=False)  # asks no broker
         except ConfigError as error:
             raise click.UsageError(str(error)) from None
-        contents = await read_contents(source)
-        await write_contents(target, contents)
+        contents = await read_registry_contents(source)
+        await import_registry_contents(target, contents)
         return len(contents.schemas)
 
     versions = run_with_registry(bootstrap, timeout_s, copy_schemas)

@@ -12,7 +12,7 @@ import click
 from logeion.cli.kit.common import USAGE, CliError
 from logeion.cli.kit.paths import expand_user_path
 from logeion.cli.kit.user_code import NAMED, import_object
-from logeion.client.codecs import SchemaDefinition, schema_codec
+from logeion.client.codecs import SchemaDefinition, create_schema_codec
 from logeion.client.topics import Topic
 from logeion.errors import ConfigError
 from logeion.schemas.avro.spelling import without_comments
@@ -73,6 +73,6 @@ def _schema_from_class(argument: str, found: Any, codec: str | None, subject: st
             raise CliError(f"the {part}s of {argument} have no schema", 'give the Topic a class and codec="avro"')
         return found.schemas[part].source
     try:
-        return schema_codec(found, codec or ("protobuf" if hasattr(found, "DESCRIPTOR") else "avro")).source
+        return create_schema_codec(found, codec or ("protobuf" if hasattr(found, "DESCRIPTOR") else "avro")).source
     except ConfigError as error:
         raise CliError(str(error)) from error

@@ -34,7 +34,7 @@ class ShellCompleter(Completer):
         if words == ["output"]:
             offers = dict.fromkeys(("table", "json"), "")
         elif isinstance(command, click.Group):
-            offers = {} if depth < len(words) else _subcommands(command) if depth else OFFERED
+            offers = {} if depth < len(words) else _subcommand_help_texts(command) if depth else OFFERED
         elif typed.startswith("-"):
             options = (param for param in command.params if isinstance(param, click.Option) and not param.hidden)
             offers = {name: option.help or "" for option in options for name in option.opts if name.startswith("--")}
@@ -75,7 +75,7 @@ def _strip_command_prefixes(words: list[str]) -> list[str]:
     return words
 
 
-def _subcommands(group: click.Group) -> dict[str, str]:
+def _subcommand_help_texts(group: click.Group) -> dict[str, str]:
     context = click.Context(group)
     found = {name: group.get_command(context, name) for name in group.list_commands(context)}
     return {

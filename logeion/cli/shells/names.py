@@ -8,7 +8,7 @@ import time
 import click
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import CliError, format_count, run_client
+from logeion.cli.kit.common import CliError, format_count, run_with_cluster_client
 from logeion.cli.kit.registry import run_with_registry
 from logeion.cli.kit.steering import AnyNode
 from logeion.client.admin.admin import Admin
@@ -37,7 +37,7 @@ class LiveNames:
     def refresh_brokers(self) -> None:
         """See which brokers are there. The session's next commands ask those first."""
         try:
-            found = run_client(self._session.bootstrap, ASK_S, lambda cluster: Admin(cluster).cluster())
+            found = run_with_cluster_client(self._session.bootstrap, ASK_S, lambda cluster: Admin(cluster).cluster())
         except CliError as error:
             self.status, self.well = f"no answer: {error.message}", False
             return
@@ -66,18 +66,20 @@ class LiveNames:
 
     def _fetch_names(self, kind: str) -> set[str]:
         if kind == "profile":
-            return set(profiles.list_names())
+            return set(profiles.list_profile_names())
         if kind == "subject":
             return run_with_registry(
-                self._session.bootstrap, ASK_S, lambda registry: registry.call("GET", "/subjects", set[str])
+                self._session.bootstrap,
+                ASK_S,
+                lambda registry: registry.request_with_retries("GET", "/subjects", set[str]),
             )
         if kind != "actor":
-            return run_client(
+            return run_with_cluster_client(
                 self._session.bootstrap,
                 ASK_S,
                 {"topic": _fetch_topic_names, "group": _fetch_group_names, "queue": _fetch_queue_names}[kind],
             )
-        tree = AnyNode(self._session.bootstrap, ASK_S).get("/api/tree", Tree)
+        tree = AnyNode(self._session.bootstrap, ASK_S).get_json("/api/tree", Tree)
         actors = (actor for node in tree.nodes for actor in node.actors)
         return {f"{actor.id}@{actor.node}" if actor.kind == "replica" else actor.id for actor in actors}
 

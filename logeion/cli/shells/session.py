@@ -113,9 +113,9 @@ class Session:
             case ["help", *named]:
                 return self._run_cli_command([*named, "--help"])
             case ["watch", interval, *command] if command and not interval[:1].isalpha():
-                self._watch(command, Duration(0.1).convert(interval, None, None))
+                self._watch_command(command, Duration(0.1).convert(interval, None, None))
             case ["watch", *command] if command:
-                self._watch(command, WATCH_S)
+                self._watch_command(command, WATCH_S)
             case [name, *_] if name in OWN:
                 raise click.UsageError(OWN[name])
             case _:
@@ -152,7 +152,7 @@ class Session:
             options += ["--bootstrap", self.bootstrap]
         return [*words[:depth], *options, *words[depth:]]
 
-    def _watch(self, words: list[str], interval_s: float) -> None:
+    def _watch_command(self, words: list[str], interval_s: float) -> None:
         command, depth = resolve_command(words)
         # click keeps the help option of a command's first parse, so that must have the root's -h.
         given = command.make_context(None, words[depth:], resilient_parsing=True, **cli.context_settings).params
@@ -173,4 +173,6 @@ class Session:
                 raise click.UsageError(text.plain.partition("\n")[0].removeprefix("error: "))
             return lambda width, height: list(text.split())
 
-        screen.watch(f"every {interval_s:g} s: {shlex.join(words)}", capture_command_output, interval_s)
+        screen.show_refreshing_screen(
+            f"every {interval_s:g} s: {shlex.join(words)}", capture_command_output, interval_s
+        )

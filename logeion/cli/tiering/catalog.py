@@ -28,7 +28,7 @@ class StoredTopic:
     manifests: dict[int, Manifest] = field(default_factory=dict)
 
     @property
-    def latest_source(self) -> TieredPartition:
+    def latest_topic_metadata(self) -> TieredPartition:
         """The newest description of the topic."""
         return max(self.manifests.values(), key=lambda found: (found.source.partitions, found.written_ms)).source
 
@@ -39,19 +39,21 @@ class StoredTopic:
     @property
     def missing_partitions(self) -> list[int]:
         """The partitions that should have a manifest, but have no readable one."""
-        return [] if self.set_aside else sorted(set(range(self.latest_source.partitions)) - self.manifests.keys())
+        return (
+            [] if self.set_aside else sorted(set(range(self.latest_topic_metadata.partitions)) - self.manifests.keys())
+        )
 
     @property
     def is_being_restored(self) -> bool:
         """Whether a restore is still filling the topic."""
-        return self.latest_source.settings.get(MARK) == RESTORE
+        return self.latest_topic_metadata.settings.get(MARK) == RESTORE
 
     @property
-    def removed(self) -> bool:
+    def is_removed(self) -> bool:
         return any(manifest.removed for manifest in self.manifests.values())
 
 
-async def stored_topics(store: ObjectStore, name: str = "") -> tuple[list[StoredTopic], list[str]]:
+async def list_stored_topics(store: ObjectStore, name: str = "") -> tuple[list[StoredTopic], list[str]]:
     """The topics of all clusters, or those of this name; and the errors of the manifests that cannot be read."""
     topics: dict[tuple[str, str, str, str], StoredTopic] = {}
     errors: list[str] = []
@@ -76,11 +78,11 @@ async def stored_topics(store: ObjectStore, name: str = "") -> tuple[list[Stored
         except UNREADABLE as error:
             errors.append(str(error))
 
-    await for_each_concurrently(await partition_prefixes(store, name), read_manifests)
+    await for_each_concurrently(await list_partition_prefixes(store, name), read_manifests)
     return [topics[key] for key in sorted(topics)], sorted(errors)
 
 
-async def partition_prefixes(store: ObjectStore, name: str) -> set[str]:
+async def list_partition_prefixes(store: ObjectStore, name: str) -> set[str]:
     """The prefixes of the partitions. A large partition costs one page, because the listing leaps to its end."""
     prefixes: set[str] = set()
     after = ""
@@ -112,7 +114,7 @@ async def unreferenced_objects(store: ObjectStore) -> AsyncIterator[tuple[Listed
                 remote, manifest = RemoteLog(store, found[0]), None
                 manifest, _ = await remote.read_manifest()
             if manifest is not None and (
-                any(aside.may_contain(stem) for aside in manifest.set_aside)
+                any(aside.may_contain_objects_of(stem) for aside in manifest.set_aside)
                 or await remote.spans_contain_stem(manifest.spans, stem)
             ):
                 continue

@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from logeion.cli.backups.backlog import UPLOADING, Backlog
-from logeion.cli.backups.refill import send_copy
+from logeion.cli.backups.refill import send_copy_request
 from logeion.cli.backups.shared import THROTTLE
 from logeion.cli.backups.source import END, SourceCluster
 from logeion.cli.kit.common import CliError
@@ -46,7 +46,7 @@ class Restored(NamedTuple):
     stable_end: int
 
 
-def warn_of_lost_aborts(tp: TopicPartition, index: Index, chunk: Chunk, data: bytes) -> None:
+def warn_of_lost_abort_markers(tp: TopicPartition, index: Index, chunk: Chunk, data: bytes) -> None:
     """The new log knows only the markers, and ``log accept-loss`` may have given one up."""
     markers = {header.base_offset for _, header in iter_headers(data) if header.is_control}
     for abort in index.aborted:
@@ -70,7 +70,8 @@ class Restore:
         name, stored = self._name, self._stored
         if stored.missing_partitions and not self._partly:
             raise CliError(
-                f"{stored.latest_source.topic}-{stored.missing_partitions[0]} has no readable manifest", PARTIAL_HINT
+                f"{stored.latest_topic_metadata.topic}-{stored.missing_partitions[0]} has no readable manifest",
+                PARTIAL_HINT,
             )
         if not await supports_record_copy(self._cluster):
             hint = format_cli_command(f"cluster features --set {MIRROR_VERSION}=1")
@@ -93,7 +94,7 @@ class Restore:
         return restored
 
     def _build_topic_settings(self, changes: Mapping[str, str]) -> dict[str, str]:
-        own = {TIERED: "true", **self._stored.latest_source.settings, **changes}
+        own = {TIERED: "true", **self._stored.latest_topic_metadata.settings, **changes}
         retention = own.get("retention.ms", "")
         spans = [span for manifest in self._stored.manifests.values() for span in manifest.spans[:1]]
         if not retention:
@@ -106,10 +107,10 @@ class Restore:
         """Differs for another stored topic, and after the original has replaced records or has got more partitions."""
         stored = self._stored
         cuts = sorted(aside.ref.name for manifest in stored.manifests.values() for aside in manifest.set_aside)
-        return f"{stored.id}-{stored.latest_source.partitions}-{zlib.crc32(''.join(cuts).encode()):08x}"
+        return f"{stored.id}-{stored.latest_topic_metadata.partitions}-{zlib.crc32(''.join(cuts).encode()):08x}"
 
     async def _create_or_resume_topic(self, replicas: int, settings: Mapping[str, str]) -> None:
-        name, source = self._name, self._stored.latest_source
+        name, source = self._name, self._stored.latest_topic_metadata
         try:
             await self._admin.create_topic(
                 name, partitions=source.partitions, replication_factor=replicas, configs=settings
@@ -141,12 +142,12 @@ class Restore:
                 backlog = Backlog(target, tp, int(settings["segment.bytes"]))
                 manifest = manifests[tp.partition]
                 async for chunk, data in self._read_missing_chunks(tp, manifest):
-                    await self._extend_log(tp, data, manifest.log_start, chunk.end)
+                    await self._copy_batches_up_to(tp, data, manifest.log_start, chunk.end)
                     progress.advance(len(data), name)
                     if is_true(settings[TIERED]):
                         await backlog.record_write_and_wait(chunk.end, len(data))
                 # A partition without records also gets its start, and so does one whose run ended before the trim.
-                await self._extend_log(tp, b"", manifest.log_start, max(manifest.log_start, self._ends[tp]))
+                await self._copy_batches_up_to(tp, b"", manifest.log_start, max(manifest.log_start, self._ends[tp]))
 
             await for_each_concurrently(partitions, restore_partition)
         stable = await target.fetch_offsets(partitions, END, committed=True)
@@ -156,14 +157,14 @@ class Restore:
 
     async def _read_missing_chunks(self, tp: TopicPartition, manifest: Manifest) -> AsyncIterator[tuple[Chunk, bytes]]:
         """The checked chunks that the new log lacks."""
-        remote = RemoteLog(self._store, manifest.source.prefix)
+        remote = RemoteLog(self._store, manifest.source.key_prefix)
         offset = max(self._ends[tp], manifest.log_start)
         try:
             while segment := await remote.find_segment(manifest.spans, offset):
                 index = await remote.read_index(segment)
                 for chunk in index.chunks_from(offset):
-                    data = bytes(await remote.read(chunk.ref))
-                    warn_of_lost_aborts(tp, index, chunk, data)
+                    data = bytes(await remote.read_verified_object(chunk.ref))
+                    warn_of_lost_abort_markers(tp, index, chunk, data)
                     yield chunk, data
                 offset = segment.end
         except UNREADABLE as error:
@@ -171,20 +172,22 @@ class Restore:
                 raise CliError(f"the original's retention has gone on meanwhile: {error}", "run it again") from error
             if not self._partly:
                 raise CliError(str(error), PARTIAL_HINT) from error
-            print_err(f"warning: {tp.topic}-{tp.partition} ends before the stored end {manifest.remote_end}: {error}")
+            print_err(
+                f"warning: {tp.topic}-{tp.partition} ends before the stored end {manifest.remote_end_offset}: {error}"
+            )
 
     async def _has_dropped_objects(self, remote: RemoteLog, manifest: Manifest) -> bool:
         """Whether a running cluster has dropped objects of this manifest."""
         newest, _ = await remote.read_manifest()
         return not self._stored.set_aside and newest.spans[:1] != manifest.spans[:1]
 
-    async def _extend_log(self, tp: TopicPartition, data: bytes, start: int, end: int) -> None:
+    async def _copy_batches_up_to(self, tp: TopicPartition, data: bytes, start: int, end: int) -> None:
         """Brings the log to ``end``. After a lost answer it may have some of the batches already."""
         where = f"{tp.topic}-{tp.partition}"
         while True:
             reached = self._ends[tp]
             lacking = (at for at, header in iter_headers(data) if header.next_offset > max(reached, start))
-            send = partial(send_copy, self._cluster, tp, data[next(lacking, len(data)) :], reached, start, end)
+            send = partial(send_copy_request, self._cluster, tp, data[next(lacking, len(data)) :], reached, start, end)
             result = await self._cluster.retrying(send, what=f"writing to {where}")
             if not reached <= result.end <= end:
                 hint = f"check `{format_cli_command('cluster health')}`, and run only one restore at a time"

@@ -22,7 +22,7 @@ from logeion.cli.kit.common import (
     print_json,
     print_table,
     print_target_cluster,
-    run_client,
+    run_with_cluster_client,
 )
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
@@ -74,7 +74,7 @@ def list_(topic: str, other: bool, output: str, **where: Any) -> None:
                 stored.id,
                 index,
                 found.log_start,
-                found.remote_end,
+                found.remote_end_offset,
                 found.size,
                 _format_utc_time(found.retention_timestamp_ms),
             ]
@@ -124,7 +124,7 @@ def restore(
         raise click.UsageError("TOPIC is empty")
     new, settings, store = new or name, parse_setting_lists(configs, "--config"), _open_configured_store(**where)
     stored = _select_stored_topic(_load_stored_topics(store, name), name, chosen)
-    restored = run_client(
+    restored = run_with_cluster_client(
         bootstrap,
         timeout_s,
         lambda cluster: Restore(cluster, store, stored, new, partly=partial).run(replicas or -1, settings),
@@ -151,7 +151,7 @@ def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
 
     This needs no broker. A running cluster goes on by itself.
     """
-    from logeion.cli.tiering.rebuild import rebuild_topic
+    from logeion.cli.tiering.rebuild import rebuild_topic_manifests
 
     name, colon, number = topic.partition(":")
     if not name or (colon and not number.isdecimal()):
@@ -159,9 +159,11 @@ def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
     if start and not colon:
         raise click.UsageError("--start needs TOPIC:PARTITION")
     built = _run_store_operation(
-        rebuild_topic(_open_configured_store(**where), name, int(number) if colon else None, chosen, start)
+        rebuild_topic_manifests(_open_configured_store(**where), name, int(number) if colon else None, chosen, start)
     )
-    rows = [(found.source.partition, found.log_start, found.remote_end, format_size(found.size)) for found in built]
+    rows = [
+        (found.source.partition, found.log_start, found.remote_end_offset, format_size(found.size)) for found in built
+    ]
     print_table(["partition", "start", "end", "size"], rows)
     print_err(
         "note: it is not known whether a trim had passed the first records, nor whether objects are missing at either "
@@ -171,17 +173,19 @@ def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
 
 
 def _open_configured_store(node_config: Path | None, url: str | None, endpoint: str | None) -> ObjectStore:
-    from logeion.actors.runtime.object_store import open_store
-    from logeion.actors.settings.loading import load
+    from logeion.actors.runtime.object_store import create_object_store
+    from logeion.actors.settings.loading import load_config
     from logeion.errors import ConfigError
 
     try:
-        settings = load(node_config, os.environ, {"tiering.url": url, "tiering.endpoint": endpoint}).config.tiering
+        settings = load_config(
+            node_config, os.environ, {"tiering.url": url, "tiering.endpoint": endpoint}
+        ).config.tiering
     except ConfigError as error:
         raise CliError(str(error), STORE_HINT) from error
-    if not settings.on:
+    if not settings.is_enabled:
         raise CliError("tiering.url is not set", STORE_HINT)
-    return open_store(settings)
+    return create_object_store(settings)
 
 
 def _run_store_operation(work: Coroutine[Any, Any, T]) -> T:
@@ -196,9 +200,9 @@ def _run_store_operation(work: Coroutine[Any, Any, T]) -> T:
 
 
 def _load_stored_topics(store: ObjectStore, name: str) -> list[StoredTopic]:
-    from logeion.cli.tiering.catalog import stored_topics
+    from logeion.cli.tiering.catalog import list_stored_topics
 
-    topics, errors = _run_store_operation(stored_topics(store, name))
+    topics, errors = _run_store_operation(list_stored_topics(store, name))
     for error in errors:
         print_err(f"warning: {error}")
     if name and not topics:
@@ -207,7 +211,9 @@ def _load_stored_topics(store: ObjectStore, name: str) -> list[StoredTopic]:
 
 
 def _select_stored_topic(topics: list[StoredTopic], name: str, chosen: str | None) -> StoredTopic:
-    found = [topic for topic in topics if not topic.removed and (topic.id == chosen if chosen else not topic.set_aside)]
+    found = [
+        topic for topic in topics if not topic.is_removed and (topic.id == chosen if chosen else not topic.set_aside)
+    ]
     hint = "`logeion tiering list` shows the ids and states; choose with --id"
     if not found:
         raise CliError(f"the store has no such topic {name}, or it is being deleted", hint, NOT_FOUND)
@@ -220,11 +226,11 @@ def _select_stored_topic(topics: list[StoredTopic], name: str, chosen: str | Non
 
 def _topic_row(stored: StoredTopic) -> list[Any]:
     source, newest = (
-        stored.latest_source,
+        stored.latest_topic_metadata,
         max(manifest.retention_timestamp_ms for manifest in stored.manifests.values()),
     )
     states = {
-        "being deleted": stored.removed,
+        "being deleted": stored.is_removed,
         "set aside": stored.set_aside,
         "lacks manifests": bool(stored.missing_partitions),
     }

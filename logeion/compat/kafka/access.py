@@ -18,8 +18,8 @@ from logeion.client.admin.access import (
     SALT_BYTES,
     result_or_raise,
 )
-from logeion.client.arguments import checks_arguments
-from logeion.client.permissions import needs_permission
+from logeion.client.arguments import with_argument_checks
+from logeion.client.permissions import name_permission_on_denial
 from logeion.wire import acls as words
 from logeion.wire import apis, scram
 from logeion.wire.errors import for_code
@@ -152,7 +152,7 @@ class AccessCalls(ABC):
 
     def describe_acls(self, acl_filter: ACLFilter) -> tuple[list[ACL], type[Exception]]:
         """The selected ACLs, and ``NoError``. An error is raised."""
-        with needs_permission("DESCRIBE"):
+        with name_permission_on_denial("DESCRIBE"):
             answer = result_or_raise(
                 self._send_request(DESCRIBE_ACLS, apis.DescribeAclsRequest(*_acl_wire_fields(acl_filter)))
             )
@@ -198,12 +198,12 @@ class AccessCalls(ABC):
                 request.upsertions.append(apis.ScramCredentialUpsertion(alteration.user, alteration.mechanism, *secret))
         return {row.user: _error_text(row) for row in self._send_request(ALTER_USERS, request).results}
 
-    @checks_arguments
+    @with_argument_checks
     def describe_user_scram_credentials(self, users: Iterable[str] | None = None) -> dict[str, dict[str, Any]]:
         """The "error" and the "credential_infos" of these users, or of all users."""
         request = apis.DescribeUserScramCredentialsRequest([*map(apis.UserName, users or ())])
         found = {}
-        with needs_permission("DESCRIBE"):
+        with name_permission_on_denial("DESCRIBE"):
             answer = result_or_raise(self._send_request(DESCRIBE_USERS, request))
         for row in answer.results:
             infos = [

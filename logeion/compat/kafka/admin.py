@@ -22,7 +22,7 @@ from logeion.client.admin.admin import (
     Admin,
 )
 from logeion.client.admin.groups import Groups
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.blocking.background import start_own_cluster
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.net.cluster import METADATA
@@ -158,11 +158,11 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """Closes the connections."""
         if not self._closed:
             self._closed = True
-            self._background.run_close(self._cluster.close())
+            self._background.run_close_unless_forked(self._cluster.close())
 
     def _run(self, work: Any) -> Any:
         with translated():
-            return self._background.run(work)
+            return self._background.run_and_wait(work)
 
     def _send_request(self, api_key: int, request: Struct) -> Any:
         return self._run(self._admin.call(api_key, request))
@@ -226,7 +226,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             self.wait_for_topics([topic.name for topic in wanted])
         return answer
 
-    @checks_arguments
+    @with_argument_checks
     def wait_for_topics(self, topic_names: Iterable[str], timeout_ms: float = 10_000) -> None:
         """Waits until all partitions of these topics have leaders. Raises KafkaTimeoutError."""
         names, until = list(topic_names), clock.now() + timeout_ms / 1000
@@ -240,7 +240,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
                 raise KafkaTimeoutError(f"topics {names} are not ready within {timeout_ms:g} ms")
             time.sleep(0.02)
 
-    @checks_arguments
+    @with_argument_checks
     def delete_topics(
         self, topics: Iterable[str], timeout_ms: int | None = None, raise_errors: bool = True
     ) -> dict[str, Any]:
@@ -260,7 +260,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """The names of all topics."""
         return [topic["name"] for topic in self.describe_topics()]
 
-    @checks_arguments
+    @with_argument_checks
     def describe_topics(self, topics: Iterable[str] | None = None) -> list[dict[str, Any]]:
         """These topics (None: all) with their partitions. A topic that does not exist has an error code."""
         wanted = None if topics is None else [apis.MetadataRequestTopic(name=name) for name in topics]
@@ -390,7 +390,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         wanted = dict(group_specs) if isinstance(group_specs, Mapping) else dict.fromkeys(group_specs)
         found = {}
         for group, only in wanted.items():
-            rows = self._run(self._offsets.committed(group))
+            rows = self._run(self._offsets.fetch_offsets_with_metadata(group))
             kept = rows if only is None else {tp: rows[tp] for tp in map(_to_topic_partition, only) if tp in rows}
             found[group] = {
                 tp: OffsetAndMetadata(offset.offset, offset.metadata, offset.leader_epoch)
@@ -407,7 +407,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         self._run(self._offsets.commit(group_id, wanted, notes))
         return dict.fromkeys(wanted)
 
-    @checks_arguments
+    @with_argument_checks
     def delete_groups(self, group_ids: Iterable[str], group_coordinator_id: int | None = None) -> dict[str, str]:
         """Deletes groups. Returns "OK" or the name of the error for each."""
         found = {}

@@ -14,7 +14,7 @@ from typing import Any, cast
 
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber
-from logeion.client.arguments import checks_arguments, coerce_argument
+from logeion.client.arguments import coerce_argument, with_argument_checks
 from logeion.client.blocking.background import EXIT_S, log, register_open_client, start_own_cluster, unregister_client
 from logeion.client.blocking.consumer import wrap_rebalance_callback
 from logeion.client.consumer.closing import Closing
@@ -23,9 +23,9 @@ from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.consumer.forgotten import Finalizer
 from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.consumer.spans import HandedSpans
-from logeion.client.consumer.tasks import cancel_and_wait, start_task
+from logeion.client.consumer.tasks import cancel_and_wait, start_unlogged_task
 from logeion.client.settings import StandaloneConsumerSettings, validate_settings
-from logeion.client.topics import Topic, TopicName, name_of
+from logeion.client.topics import Topic, TopicName, topic_name_of
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from logeion.wire.records import Record as RawRecord
 
@@ -116,7 +116,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
       consumer leaves the group and joins it again.
     """
 
-    @checks_arguments
+    @with_argument_checks
     def __init__(self, *topics: TopicName | Iterable[TopicName], **configs: Any) -> None:
         settings = select_supported_configs("KafkaConsumer", FETCH | GROUP | OWN, configs)
         self._key = adapt_deserializer(settings.pop("key_deserializer", None))
@@ -169,7 +169,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def _run_blocking(self, work: Any, timeout_ms: float | None = None) -> Any:
         with translated():
-            return self._background.run(work if timeout_ms is None else _await_with_timeout(work, timeout_ms))
+            return self._background.run_and_wait(work if timeout_ms is None else _await_with_timeout(work, timeout_ms))
 
     # Subscription and assignment
 
@@ -183,7 +183,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if self._manual:
             raise IllegalStateError(ONE_WAY)
         given = [topics] if isinstance(topics, Topic) else topics or ()
-        names = frozenset(map(name_of, coerce_argument("subscribe(): topics", given, Iterable[TopicName])))
+        names = frozenset(map(topic_name_of, coerce_argument("subscribe(): topics", given, Iterable[TopicName])))
         pattern = coerce_argument("subscribe(): pattern", pattern, str | re.Pattern | None)
         if bool(names) == (pattern is not None):
             raise IllegalStateError(ONE_WAY if names else "Must provide topics or a pattern")
@@ -217,7 +217,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                     self._topics = names
                     self._core.subscribe([_Raw(name, self._key, self._value) for name in sorted(names)])
 
-    @checks_arguments
+    @with_argument_checks
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
         """Reads exactly these partitions, without joining the group. Starts at the group's committed offsets."""
         if self._topics is not None:
@@ -236,7 +236,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         committed = {}
         if self._group is not None:
             await self._wait_for_async_commits()
-            committed = await GroupOffsets(self._cluster).committed(self._group, wanted, stable=True)
+            committed = await GroupOffsets(self._cluster).fetch_offsets_with_metadata(self._group, wanted, stable=True)
         known, epochs = ({}, {}) if self._core is None else self._core.stand()
         found = {}
         for tp in wanted:
@@ -293,7 +293,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             core.finish()
         if core.member is None:
             if autocommit and self._auto_commit:
-                await asyncio.wait([self._commit_positions(core)])
+                await asyncio.wait([self._queue_position_commit(core)])
         elif not autocommit:
             core.member.disable_auto_commit()
         try:
@@ -323,17 +323,17 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
         The records of the previous call count as processed now, so their offsets can be committed.
         """
-        if type(timeout_ms) is not int or max_records is not None:  # ``checks_arguments`` is too slow for each poll
+        if type(timeout_ms) is not int or max_records is not None:  # ``with_argument_checks`` is too slow for each poll
             timeout_ms = coerce_argument("poll(): timeout_ms", timeout_ms, float)
             max_records = coerce_argument("poll(): max_records", max_records, int | None)
-        self._spans.end()
+        self._spans.end_span()
         self._run_commit_callbacks()
         core, self._reader = self._require_open_subscriber(), threading.get_ident()
         if max_records is not None and max_records <= 0:
             raise IllegalArgumentError("max_records must be at least 1")
         until = clock.now() + timeout_ms / 1000
         core.finish()
-        self._commit_when_due(core)
+        self._auto_commit_if_due(core)
         while not (rows := self._take_buffered_records(core, max_records or self._max_poll_records)):
             left_s = until - clock.now()
             if left_s < -0.001:
@@ -344,20 +344,20 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         found: dict[TopicPartition, list[ConsumerRecord]] = {}
         for row in cast("list[ConsumerRecord]", rows):
             found.setdefault(TopicPartition(row.topic, row.partition), []).append(row)
-        self._spans.begin_batch(rows)
+        self._spans.begin_batch_span(rows)
         return found
 
     def _take_buffered_records(self, core: Subscriber[Any, Any], most: int) -> list[Any]:
         if core.can_top_up(most):
             with translated(), self._closing:
-                self._background.run(core.top_up(most))
+                self._background.run_and_wait(core.top_up(most))
         return core.ready_batch(most)
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         return self
 
     def __next__(self) -> ConsumerRecord:
-        self._spans.end()
+        self._spans.end_span()
         if self._callbacks:
             self._run_commit_callbacks()
         if self._closing.begun:
@@ -365,19 +365,19 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         core, self._reader = self._require_open_subscriber(), threading.get_ident()
         until = clock.now() + self._timeout_s
         while (record := core.take()) is None:
-            self._commit_when_due(core)
+            self._auto_commit_if_due(core)
             wait = min(until - clock.now(), max(self._commit_s, 0.1))
             if wait <= 0:
                 raise StopIteration
             self._wait_for_records(core, wait)
             if self._closing.begun:
                 raise StopIteration
-        self._spans.begin(record)
+        self._spans.begin_record_span(record)
         return cast(ConsumerRecord, record)
 
     def _wait_for_records(self, core: Subscriber[Any, Any], timeout_s: float) -> None:
         with translated(), self._closing:
-            self._background.run(core.fill(timeout_s))
+            self._background.run_and_wait(core.fill(timeout_s))
         self._run_commit_callbacks()
 
     def _require_open_subscriber(self) -> Subscriber[Any, Any]:
@@ -400,12 +400,12 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             raise IllegalStateError("Partition is not assigned")
         return self._core
 
-    @checks_arguments
+    @with_argument_checks
     def position(self, partition: TopicPartition, timeout_ms: float | None = None) -> int:
         """The offset of the next record that will be returned."""
         return self._require_assigned(partition).position(TopicPartition(*partition))
 
-    @checks_arguments
+    @with_argument_checks
     def highwater(self, partition: TopicPartition) -> int | None:
         """The partition's high watermark as of the last fetch; None before the first fetch."""
         found = self._require_assigned(partition).reader.high_watermark(TopicPartition(*partition))
@@ -420,29 +420,29 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             raise ValueError("Unassigned partition")
         self._run_blocking(self._require_subscriber().seek(TopicPartition(*partition), offset))
 
-    @checks_arguments
+    @with_argument_checks
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Continues at the first record of these partitions, or of all assigned ones."""
-        self._seek_all(EARLIEST, partitions)
+        self._seek_to_beginning_or_end(EARLIEST, partitions)
 
-    @checks_arguments
+    @with_argument_checks
     def seek_to_end(self, *partitions: TopicPartition) -> None:
         """Continues at the end of these partitions, or of all assigned ones."""
-        self._seek_all(LATEST, partitions)
+        self._seek_to_beginning_or_end(LATEST, partitions)
 
-    def _seek_all(self, where: int, given: Collection[TopicPartition]) -> None:
+    def _seek_to_beginning_or_end(self, where: int, given: Collection[TopicPartition]) -> None:
         if not given and self._core is not None:
             self._run_blocking(self._core.seek_to_time(where))  # before an assignment, that seek waits for it
         for tp, answer in self._list_offsets(dict.fromkeys(given, where), None).items():
             self.seek(tp, answer.offset)
 
-    @checks_arguments
+    @with_argument_checks
     def pause(self, *partitions: TopicPartition) -> None:
         """Returns no records of these partitions until ``resume``. Without partitions it does nothing."""
         if partitions:
             self._run_blocking(self._require_subscriber().pause(*(TopicPartition(*tp) for tp in partitions)))
 
-    @checks_arguments
+    @with_argument_checks
     def resume(self, *partitions: TopicPartition) -> None:
         """Returns records of these paused partitions again. Without partitions it does nothing."""
         if partitions:
@@ -455,7 +455,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """The partitions that are paused."""
         return set() if self._core is None else self._core.reader.paused
 
-    @checks_arguments
+    @with_argument_checks
     def beginning_offsets(
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
@@ -465,7 +465,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             for tp, answer in self._list_offsets(dict.fromkeys(partitions, EARLIEST), timeout_ms).items()
         }
 
-    @checks_arguments
+    @with_argument_checks
     def end_offsets(
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
@@ -475,7 +475,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             for tp, answer in self._list_offsets(dict.fromkeys(partitions, LATEST), timeout_ms).items()
         }
 
-    @checks_arguments
+    @with_argument_checks
     def offsets_for_times(
         self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
@@ -500,7 +500,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     # Committing
 
-    @checks_arguments
+    @with_argument_checks
     def commit(self, offsets: Mapping[TopicPartition, Any] | None = None, timeout_ms: float | None = None) -> None:
         """Commits these positions, or those behind all returned records. Raises KafkaError.
 
@@ -531,7 +531,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                 await self._wait_for_async_commits()
             task = self._enqueue_commit(wanted, merge=True)
             if task is not self._last_async:
-                task.add_done_callback(self._log_failure)
+                task.add_done_callback(self._log_commit_failure)
                 self._last_async = task
             if callback is not None:
                 self._callbacks.append((task, callback, offsets))
@@ -592,7 +592,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         finally:
             self._calling_back.release()
 
-    @checks_arguments
+    @with_argument_checks
     def committed(
         self, partition: TopicPartition, metadata: bool = False, timeout_ms: float | None = None
     ) -> int | OffsetAndMetadata | None:
@@ -603,7 +603,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
         async def fetch_committed_offset(group: str) -> CommittedOffset | None:
             await self._wait_for_async_commits()
-            return (await GroupOffsets(self._cluster).committed(group, [tp], stable=True)).get(tp)
+            return (await GroupOffsets(self._cluster).fetch_offsets_with_metadata(group, [tp], stable=True)).get(tp)
 
         found = self._run_blocking(fetch_committed_offset(self._group), timeout_ms)
         self._run_commit_callbacks()
@@ -611,24 +611,24 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             return None
         return OffsetAndMetadata(found.offset, found.metadata, found.leader_epoch) if metadata else int(found.offset)
 
-    def _commit_when_due(self, core: Subscriber[Any, Any]) -> None:
+    def _auto_commit_if_due(self, core: Subscriber[Any, Any]) -> None:
         """Commits after ``assign`` when the interval is over. A member of a group commits by itself."""
         now = clock.now()
         if self._auto_commit and core.member is None and now >= self._commit_at:
             self._commit_at = now + self._commit_s
-            self._run_blocking(_build_on_loop(lambda: self._begin_commit(core)))
+            self._run_blocking(_build_on_loop(lambda: self._start_background_commit(core)))
 
-    def _begin_commit(self, core: Subscriber[Any, Any]) -> None:
+    def _start_background_commit(self, core: Subscriber[Any, Any]) -> None:
         """Commits in the background, so that records still arrive while the coordinator is not available."""
         if self._committing is None or self._committing.done():
-            self._committing = self._commit_positions(core)
+            self._committing = self._queue_position_commit(core)
 
-    def _commit_positions(self, core: Subscriber[Any, Any]) -> asyncio.Task[None]:
+    def _queue_position_commit(self, core: Subscriber[Any, Any]) -> asyncio.Task[None]:
         task = self._commits.queue_commit(_begin_commit_of_processed(core), COMMIT_S)
-        task.add_done_callback(self._log_failure)
+        task.add_done_callback(self._log_commit_failure)
         return task
 
-    def _log_failure(self, commit: asyncio.Task[None]) -> None:
+    def _log_commit_failure(self, commit: asyncio.Task[None]) -> None:
         if not commit.cancelled() and (error := commit.exception()) is not None:
             log.warning("the positions of group %r are not committed: %s", self._group, error)
 
@@ -639,11 +639,11 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._run_blocking(self._cluster.retrying(self._cluster.refresh, what="the list of topics"))
         return {name for name, info in self._cluster.metadata.topics.items() if not info.internal}
 
-    @checks_arguments
+    @with_argument_checks
     def partitions_for_topic(self, topic: TopicName) -> set[int]:
         """The topic's partitions; an empty set if there is no such topic."""
         try:
-            info = self._run_blocking(self._cluster.topic(name_of(topic)))
+            info = self._run_blocking(self._cluster.topic(topic_name_of(topic)))
         except UnknownTopicOrPartitionError:
             return set()
         return {partition.index for partition in info.partitions}
@@ -653,7 +653,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         member = self._core.member if self._core is not None else None
         if member is None:
             return ConsumerGroupMetadata(self._group)
-        return ConsumerGroupMetadata(self._group, *member.identity)
+        return ConsumerGroupMetadata(self._group, *member.membership_identity)
 
     def bootstrap_connected(self) -> bool:
         """Whether a broker was found: True until ``close``, because the constructor connects."""
@@ -663,7 +663,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """An empty dictionary: this client keeps no metrics."""
         return {}
 
-    @checks_arguments
+    @with_argument_checks
     def close(self, autocommit: bool = True, timeout_ms: float | None = None) -> None:
         """Leaves the group and disconnects. With automatic commits, first commits the records that were returned.
 
@@ -674,7 +674,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._close(autocommit=autocommit, finished=self._can_assume_processed(), timeout_ms=timeout_ms)
 
     def _close(self, *, autocommit: bool, finished: bool, timeout_ms: float | None) -> None:
-        self._spans.end()
+        self._spans.end_span()
         if self._gone or (self._closing.begun and self._core is not None and self._core.in_callback):
             return
         until = None if timeout_ms is None else clock.now() + timeout_ms / 1000
@@ -683,7 +683,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             return None if until is None else max(until - clock.now(), 0.0)
 
         async def close_within_timeout() -> None:
-            task = start_task(self._closing.close(lambda: self._disconnect(autocommit, finished)))
+            task = start_unlogged_task(self._closing.close(lambda: self._disconnect(autocommit, finished)))
             if (await clock.wait_first_done([task], remaining_seconds()))[0]:
                 return task.result()
             log.warning("a consumer is not closed yet after %g ms: its positions may not be committed", timeout_ms)
@@ -696,7 +696,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             unregister_client(self._finalizer.stand_in)
             self._finalizer.cancel()
             with translated():
-                self._background.run_close(close_within_timeout())
+                self._background.run_close_unless_forked(close_within_timeout())
         if self._background.is_in_forked_child:
             self._gone = True
         else:
@@ -711,7 +711,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             await self._cluster.close()
 
     async def _close_abandoned(self) -> None:
-        self._spans.end()
+        self._spans.end_span()
         try:
             await self._closing.close(lambda: self._disconnect(autocommit=True, finished=False))
         finally:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.blocking.background import start_own_cluster
 from logeion.client.blocking.producer import Producer, SendFuture
 from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.producer.record_bytes import validate_headers
 from logeion.client.producer.transaction_offsets import GroupIdentity
 from logeion.client.settings import StandaloneProducerSettings, validate_settings
-from logeion.client.topics import TopicName, name_of
+from logeion.client.topics import TopicName, topic_name_of
 
 from .configs import adapt_serializer, select_supported_configs
 from .errors import IllegalStateError, translated
@@ -134,7 +134,7 @@ class KafkaProducer:
             try:
                 self._producer = Producer.of(self._cluster, self._background, settings)
             except BaseException:
-                self._background.run(self._cluster.close())
+                self._background.run_and_wait(self._cluster.close())
                 raise
 
     def __enter__(self) -> KafkaProducer:
@@ -212,11 +212,11 @@ class KafkaProducer:
         with translated():
             self._producer.abort_transaction()
 
-    @checks_arguments
+    @with_argument_checks
     def partitions_for(self, topic: TopicName) -> set[int]:
         """The partitions of this topic. Raises UnknownTopicOrPartitionError."""
         with translated():
-            info = self._background.run(self._cluster.topic(name_of(topic)))
+            info = self._background.run_and_wait(self._cluster.topic(topic_name_of(topic)))
         return {partition.index for partition in info.partitions}
 
     def bootstrap_connected(self) -> bool:
@@ -227,7 +227,7 @@ class KafkaProducer:
         """An empty dictionary: this client keeps no metrics."""
         return {}
 
-    @checks_arguments
+    @with_argument_checks
     def close(self, timeout: float | None = None) -> None:
         """Flushes for at most ``timeout`` seconds, then closes the producer."""
         self._close(lambda: self._producer.close(timeout))
@@ -243,7 +243,7 @@ class KafkaProducer:
             with translated():
                 close_producer()
         finally:
-            self._background.run_close(self._cluster.close())
+            self._background.run_close_unless_forked(self._cluster.close())
 
 
 def _adapt_partitioner(partitioner: Callable[[bytes, list[int], list[int]], int]) -> Callable[[bytes, int], int]:

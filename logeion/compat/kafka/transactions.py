@@ -15,7 +15,7 @@ from logeion.client.admin.transactions import (
     list_transactions,
     write_abort_marker,
 )
-from logeion.client.arguments import checks_arguments
+from logeion.client.arguments import with_argument_checks
 from logeion.client.net.cluster import Cluster
 from logeion.wire.apis import ListTransactionsRequest
 from logeion.wire.errors import UnsupportedVersionError
@@ -114,7 +114,7 @@ class TransactionCalls:
     _cluster: Cluster
     _run: Callable[..., Any]
 
-    @checks_arguments
+    @with_argument_checks
     def list_transactions(
         self,
         broker_ids: Collection[int] | None = None,
@@ -145,7 +145,7 @@ class TransactionCalls:
             for node in (self._cluster.metadata.brokers if broker_ids is None else broker_ids)
         }
 
-    @checks_arguments
+    @with_argument_checks
     def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
         """The transaction of each id. Raises TransactionalIdNotFoundError."""
         found = [self._run(self._admin.transaction(name)) for name in transactional_ids]

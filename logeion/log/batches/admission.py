@@ -14,9 +14,9 @@ from logeion.wire.batch import (
     HEADER_SIZE,
     LOG_APPEND_TIME,
     BatchHeader,
+    copy_with_append_time,
     pack_batch,
     read_header,
-    restamp_time,
 )
 from logeion.wire.compression import CODECS
 from logeion.wire.errors import (
@@ -41,27 +41,27 @@ Inspected = tuple[Data, BatchHeader]
 """A batch that has passed ``inspect``."""
 
 
-def admit_batch(
+def validate_and_convert_batch(
     view: Data, header: BatchHeader, config: LogConfig, now_ms: int, *, inspected: bool
 ) -> tuple[Data, BatchHeader, int]:
     """Check the batch, and change it where the topic's configuration asks for it. Raises what ``inspect`` raises.
 
     Returns the batch as it will be written, except offset and epoch, and its time of append: -1 with CreateTime.
     """
-    if not inspected and needs_inspection(header, config, now_ms):
+    if not inspected and needs_record_inspection(header, config, now_ms):
         view, header = finish(inspect(view, header, config, now_ms))
     _check_header(header, config)
     if not (config.log_append_time or header.attributes & LOG_APPEND_TIME):
         return view, header, -1
-    view = restamp_time(view, now_ms if config.log_append_time else None)
+    view = copy_with_append_time(view, now_ms if config.log_append_time else None)
     return view, read_header(view), now_ms if config.log_append_time else -1
 
 
-def needs_inspection(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
+def needs_record_inspection(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
     """Whether the batch's records must be read before the append."""
     if _may_break_topic_rules(header, config, now_ms) or _lacks_max_timestamp(header, config):
         return True
-    return config.compression_type != "producer" and _target_codec(header, config) != header.codec
+    return config.compression_type != "producer" and _target_codec(header, config) != header.compression_codec
 
 
 def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> Steps[Inspected]:
@@ -83,7 +83,7 @@ def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> 
         except UNREADABLE as error:
             if strict:
                 raise InvalidRecordError(f"the records cannot be read: {error}") from error
-    if codec != header.codec:
+    if codec != header.compression_codec:
         try:
             body = yield from with_decompressed_body(view, header, config, partial(_recompress_body, codec, config))
         except UNREADABLE as error:
@@ -108,14 +108,14 @@ def _lacks_max_timestamp(header: BatchHeader, config: LogConfig) -> bool:
 
 
 def _check_header(header: BatchHeader, config: LogConfig) -> None:
-    _check_size(header.size, config)
+    _check_batch_size(header.size, config)
     if header.attributes & LOG_APPEND_TIME and config.log_append_time:
         claimed = InvalidTimestampError("a producer must not set the timestamp type to LogAppendTime")
         claimed.records = tuple((number, str(claimed)) for number in range(min(header.count, NAMED_MAX)))
         raise claimed
 
 
-def _check_size(size: int, config: LogConfig) -> None:
+def _check_batch_size(size: int, config: LogConfig) -> None:
     limit = min(config.max_message_bytes, config.segment_bytes)
     if size > limit:
         raise MessageTooLargeError(
@@ -169,11 +169,11 @@ def rejected_records_error(
 def _target_codec(header: BatchHeader, config: LogConfig) -> int:
     """The codec in which the topic stores this batch."""
     if config.compression_type == "producer":
-        return header.codec
+        return header.compression_codec
     return CODECS["none" if config.compression_type == "uncompressed" else config.compression_type]
 
 
 def _recompress_body(codec: int, config: LogConfig, body: memoryview) -> Steps[Data]:
     packed = yield from compress_body(codec, body, config.compression_level())
-    _check_size(HEADER_SIZE + len(packed), config)
+    _check_batch_size(HEADER_SIZE + len(packed), config)
     return packed

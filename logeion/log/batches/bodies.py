@@ -29,9 +29,9 @@ def with_decompressed_body(
 ) -> Steps[T]:
     """What ``use`` makes of the decompressed body. Raises one of ``UNREADABLE``."""
     body, limit = memoryview(batch)[HEADER_SIZE : header.size], config.max_decompressed_bytes
-    if not header.codec:
+    if not header.compression_codec:
         return (yield from use(body))
-    unpack = partial(decompress, header.codec, body)
+    unpack = partial(decompress, header.compression_codec, body)
     try:
         plain = yield from run_in_thread(partial(unpack, min(limit, LARGE_BYTES)), long=len(body) > SHORT_BYTES)
     except OversizedError:

@@ -78,8 +78,8 @@ def _validate_batch_at(view: memoryview, at: int) -> BatchHeader:
     verify_crc(view, header, at)
     if not 0 <= header.last_offset_delta < SPAN_MAX or header.count > header.last_offset_delta + 1:
         fault = f"{header.count} records in {header.last_offset_delta + 1} offsets"
-    elif header.codec > ZSTD:
-        fault = f"the unknown codec {header.codec}"
+    elif header.compression_codec > ZSTD:
+        fault = f"the unknown codec {header.compression_codec}"
     elif header.is_transactional and (header.producer_id < 0 or header.producer_epoch < 0):
         fault = "a transaction, but no producer"
     else:

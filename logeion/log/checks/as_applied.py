@@ -40,7 +40,7 @@ class AsApplied(Files):
 
     def _overlay_journal_entries(self, store: Store, link: names.Link, found: list[Entry | None]) -> None:
         if None in found[:-1]:
-            self.damaged.append(link.name)
+            self.damaged.append(link.file_name)
         name = names.segment_stem(link.segment) + names.LOG
         segment = Segment(store, link.segment)
         entries = [entry for entry in found if entry]
@@ -52,10 +52,10 @@ class AsApplied(Files):
                     if read_or_zeros(self._files, fd, len(entry.data), entry.position) != entry.data
                 ]
             except OSError as error:
-                raise wrap_os_error(error, "read", store.path(name)) from error
+                raise wrap_os_error(error, "read", store.file_path(name)) from error
         self.end = max([self.end, *(entry.end for entry in entries)])
         self.lacking += len(lacking)
-        self._patches[store.path(name)] += merge_adjacent_entries(lacking)
+        self._patches[store.file_path(name)] += merge_adjacent_entries(lacking)
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         fd = self._files.open(path, os.O_RDONLY)
@@ -68,8 +68,8 @@ class AsApplied(Files):
     def exists(self, path: str) -> bool:
         return self._files.exists(path)
 
-    def identity_at(self, path: str) -> tuple[int, int]:
-        return self._files.identity_at(path)
+    def device_and_inode_at(self, path: str) -> tuple[int, int]:
+        return self._files.device_and_inode_at(path)
 
     def boot_id(self) -> str:
         return self._files.boot_id()
@@ -78,9 +78,9 @@ class AsApplied(Files):
         return self._files.mount_id(path)
 
     def size(self, fd: int) -> int:
-        return self._patched_size(self._paths[fd], self._files.size(fd))
+        return self._size_with_journal_applied(self._paths[fd], self._files.size(fd))
 
-    def _patched_size(self, path: str, size: int) -> int:
+    def _size_with_journal_applied(self, path: str, size: int) -> int:
         return max([size, *(position + len(data) for position, data in self._patches[path])])
 
     def pread(self, fd: int, size: int, at: int) -> bytes:
@@ -96,6 +96,6 @@ class AsApplied(Files):
 
     def list(self, path: str) -> list[Listed]:
         return [
-            entry._replace(size=self._patched_size(f"{path}/{entry.name}", entry.size))
+            entry._replace(size=self._size_with_journal_applied(f"{path}/{entry.name}", entry.size))
             for entry in self._files.list(path)
         ]

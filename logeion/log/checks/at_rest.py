@@ -13,7 +13,7 @@ import msgspec
 
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import StorageError
-from logeion.wire.markers import Marker, read_marker
+from logeion.wire.markers import Marker, read_txn_marker
 
 from ..config import LogConfig
 from ..disk.files import Entry, Files
@@ -59,7 +59,7 @@ class LogAtRest:
     def __init__(self, directory: Path | str, files: Files | None = None, journals: Journals | None = None) -> None:
         self.files: AsApplied = AsApplied(Store(files or Files(), str(directory)), journals or Journals())
         self.store: Store = Store(self.files, str(directory))
-        self.entries: dict[str, Entry] = {entry.name: entry for entry in self.store.list()}
+        self.entries: dict[str, Entry] = {entry.name: entry for entry in self.store.list_entries()}
         parsed = [(names.parse_segment_name(name), entry) for name, entry in self.entries.items()]
         bases = sorted(part.base for part, _entry in parsed if part and part.kind == names.LOG and not part.state)
         self.segments: list[OfflineSegment] = [
@@ -67,7 +67,7 @@ class LogAtRest:
             for base in bases
         ]
 
-    def check_is_log(self) -> None:
+    def check_has_segments(self) -> None:
         """Refuse a directory without a segment."""
         if not self.segments:
             directory = self.store.directory
@@ -78,15 +78,15 @@ class LogAtRest:
         """Whether no file may hold records."""
         return not any(entry.size for name, entry in self.entries.items() if names.LOG in name)
 
-    def build_survey(self, config: LogConfig, *, searches: bool = True) -> Survey:
+    def survey_expected_contents(self, config: LogConfig, *, searches: bool = True) -> Survey:
         """What the log should hold. That includes all records up to the journal's last entry."""
         survey = Survey(self.store, config, searches=searches)
         survey.certain = max(survey.certain, self.files.end)
         return survey
 
-    def read_extent(self) -> Extent:
+    def read_offset_range_and_epochs(self) -> Extent:
         """Reads the last segment that has records, and all that a power cut may have torn."""
-        survey = self.build_survey(LogConfig())
+        survey = self.survey_expected_contents(LogConfig())
         last = max(survey.bases, default=0)
         first = min(survey.recovery_point, last) if survey.crashed else last
         epochs = EpochCache(survey.epochs.entries if survey.epochs else None)
@@ -97,7 +97,7 @@ class LogAtRest:
                 header = found[2]
                 readable_end = max(readable_end, header.next_offset)
                 if header.leader_epoch != epochs.epoch_at(header.base_offset):
-                    epochs.assign(header.leader_epoch, header.base_offset)
+                    epochs.record_epoch_start(header.leader_epoch, header.base_offset)
             elif found.start < survey.certain:
                 damaged = True
             elif torn_at is None:
@@ -123,23 +123,25 @@ class LogAtRest:
                 yield position, header, walk
             self.last_walk = walk
         except OSError as error:
-            raise wrap_os_error(error, "read", self.store.path(names.segment_stem(segment.base) + names.LOG)) from error
+            raise wrap_os_error(
+                error, "read", self.store.file_path(names.segment_stem(segment.base) + names.LOG)
+            ) from error
         finally:
             self.files.close(fd)
 
-    def read(self, segment: OfflineSegment, position: int, size: int) -> bytes:
+    def read_segment_bytes(self, segment: OfflineSegment, position: int, size: int) -> bytes:
         """Bytes of a segment's log file. Raises ``StorageError``."""
         name = names.segment_stem(segment.base) + names.LOG
         fd = self.store.open_read(name)
         try:
             return self.files.read_exactly(fd, size, position)
         except OSError as error:
-            raise wrap_os_error(error, "read", self.store.path(name)) from error
+            raise wrap_os_error(error, "read", self.store.file_path(name)) from error
         finally:
             self.files.close(fd)
 
     def read_marker_at(self, segment: OfflineSegment, position: int, header: BatchHeader) -> Marker | None:
         """The marker at this position; None for any other batch. Raises ``CorruptMessageError``, ``StorageError``."""
-        if not header.is_control or not header.has_producer:
+        if not header.is_control or not header.has_producer_id:
             return None
-        return read_marker(self.read(segment, position, header.size), header)
+        return read_txn_marker(self.read_segment_bytes(segment, position, header.size), header)

@@ -28,7 +28,7 @@ def dump_batches(directory: Path, *, records: bool = False, files: Files | None 
     directory cannot be read or holds no segment.
     """
     log = LogAtRest(directory, files)
-    log.check_is_log()
+    log.check_has_segments()
     for segment in log.segments:
         name = names.segment_stem(segment.base) + names.LOG
         for position, header, _walk in log.walk_batches(segment, check=False):
@@ -40,8 +40,8 @@ def dump_batches(directory: Path, *, records: bool = False, files: Files | None 
                 "last_offset": header.last_offset,
                 "count": header.count,
                 "leader_epoch": header.leader_epoch,
-                "codec": _CODEC_NAMES.get(header.codec, str(header.codec)),
-                "timestamp_type": "LogAppendTime" if header.log_append_time else "CreateTime",
+                "codec": _CODEC_NAMES.get(header.compression_codec, str(header.compression_codec)),
+                "timestamp_type": "LogAppendTime" if header.has_log_append_time else "CreateTime",
                 "base_timestamp": header.base_timestamp,
                 "max_timestamp": header.max_timestamp,
                 "producer_id": header.producer_id,
@@ -59,7 +59,7 @@ def dump_batches(directory: Path, *, records: bool = False, files: Files | None 
             except CorruptMessageError as error:
                 row["error"] = str(error)
             if records:
-                data = memoryview(log.read(segment, position, header.size))
+                data = memoryview(log.read_segment_bytes(segment, position, header.size))
                 try:
                     row["records"] = [
                         {
@@ -78,7 +78,7 @@ def dump_batches(directory: Path, *, records: bool = False, files: Files | None 
             yield {
                 "segment": segment.base,
                 "position": log.last_walk.position,
-                "error": f"{log.store.path(name)}: {log.last_walk.fault}",
+                "error": f"{log.store.file_path(name)}: {log.last_walk.fault}",
             }
 
 

@@ -25,7 +25,7 @@ def _held_file_name(key: tuple[str, int]) -> str:
 
 def write_held_file(store: Store, key: tuple[str, int]) -> None:
     """Write the note beside this log, without a sync. ``key`` is the topic id and the partition."""
-    path = f"{store.parent}/{_held_file_name(key)}"
+    path = f"{store.parent_directory}/{_held_file_name(key)}"
     try:
         store.files.close(store.files.open(path, os.O_WRONLY | os.O_CREAT))
     except OSError as error:
@@ -34,9 +34,9 @@ def write_held_file(store: Store, key: tuple[str, int]) -> None:
 
 def is_log_lost(store: Store, key: tuple[str, int]) -> bool:
     """Whether this log has had records, and too little is left of it to tell which records are missing."""
-    if not store.files.exists(f"{store.parent}/{_held_file_name(key)}"):
+    if not store.files.exists(f"{store.parent_directory}/{_held_file_name(key)}"):
         return False
-    left = {entry.name for entry in store.list()} if store.files.exists(store.directory) else set()
+    left = {entry.name for entry in store.list_entries()} if store.files.exists(store.directory) else set()
     if left.isdisjoint((names.STATE, names.METADATA)):
         return True  # also with segments: a writer may have gone on in the emptied directory
     # A log that begins anew has no segment for a moment, but it has written its log start before.
@@ -48,7 +48,7 @@ def is_log_lost(store: Store, key: tuple[str, int]) -> bool:
 
 def list_held_partitions(data: Store) -> list[tuple[str, int]]:
     """The partitions that have a note in this data directory."""
-    return [(match[1], int(match[2])) for entry in data.list() if (match := _NAME.fullmatch(entry.name))]
+    return [(match[1], int(match[2])) for entry in data.list_entries() if (match := _NAME.fullmatch(entry.name))]
 
 
 def remove_held_files(data: Store, keys: Iterable[tuple[str, int]]) -> None:

@@ -30,7 +30,7 @@ class _Index:
     """The entries of an index, ticked off in order. ``next`` is the first entry that no batch has matched."""
 
     def __init__(self, store: Store, name: str, entry: Struct) -> None:
-        data = store.read(name, INDEX_MAX)
+        data = store.read_small_file(name, INDEX_MAX)
         self.name, self.missing = name, data is None
         self._entries = entry.iter_unpack(data[: len(data) - len(data) % entry.size] if data else b"")
         self.last: tuple[int, ...] = (-1, 0)
@@ -89,7 +89,7 @@ class Scrub:
                 if not isinstance(error.__cause__, FileNotFoundError):
                     raise
                 continue  # retention or compaction has removed the segment since the survey
-            self._check_aborts(base, sieve.offset)
+            self._check_txn_index(base, sieve.offset)
             reached = sieve.offset
         self._check_checkpoint_files()
 
@@ -125,17 +125,21 @@ class Scrub:
         yield cost
 
     def _track_epoch_and_aborts(self, base: int, position: int, header: BatchHeader) -> None:
-        if header.leader_epoch > self.epochs.latest:
-            self.epochs.assign(header.leader_epoch, header.base_offset)
+        if header.leader_epoch > self.epochs.latest_epoch:
+            self.epochs.record_epoch_start(header.leader_epoch, header.base_offset)
         if header.is_transactional:
-            ends = header.is_control and header.has_producer
+            ends = header.is_control and header.has_producer_id
             self._aborts.track_batch(
                 header, Segment(self.survey.store, base).read_marker_at(position, header) if ends else None
             )
 
-    def _check_aborts(self, base: int, end: int) -> None:
+    def _check_txn_index(self, base: int, end: int) -> None:
         name = names.segment_stem(base) + names.TXN_INDEX
-        if any(self._aborts.find_index_problems(txn_index.decode(self.survey.store.read(name, INDEX_MAX) or b""), end)):
+        if any(
+            self._aborts.find_index_problems(
+                txn_index.decode(self.survey.store.read_small_file(name, INDEX_MAX) or b""), end
+            )
+        ):
             self.stale.append(name)
 
     def _check_checkpoint_files(self) -> None:
@@ -148,7 +152,7 @@ class Scrub:
             self.stale.append(names.LOG_START)
         for name in (names.segment_stem(offset) + names.SNAPSHOT for offset in survey.snapshots):
             sound = store.read_decoded(name, ProducerStates.decode_snapshot, INDEX_MAX) is not None
-            if not sound and store.files.exists(store.path(name)):
+            if not sound and store.files.exists(store.file_path(name)):
                 self.stale.append(name)
 
 
@@ -178,8 +182,8 @@ def read_intact_batches(survey: Survey, offset: int, end: int) -> bytes:
 
 
 def _segment_file_identity(survey: Survey, base: int) -> tuple[int, int]:
-    path = survey.store.path(names.segment_stem(base) + names.LOG)
+    path = survey.store.file_path(names.segment_stem(base) + names.LOG)
     try:
-        return survey.store.files.identity_at(path)
+        return survey.store.files.device_and_inode_at(path)
     except OSError as error:
         raise StorageError(f"{path} was removed while it was read", path) from error

@@ -73,10 +73,10 @@ class Survey:
         self.config: LogConfig = config
         # A writer appends first, and tells of it later. So the small files are read first.
         self.state: checkpoints.State | None = store.read_decoded(names.STATE, checkpoints.State.decode)
-        self.tier: TierState | None = tier_file.read(store)
+        self.tier: TierState | None = tier_file.read_tier_state(store)
         saved_end = store.read_decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
         point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
-        self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
+        self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list_entries()}
         parts = [name for name in map(names.parse_segment_name, self.sizes) if name is not None]
         self.swaps: list[int] = _select_base_offsets(parts, names.LOG, names.SWAP)
         self.snapshots: list[int] = _select_base_offsets(parts, names.SNAPSHOT)
@@ -107,7 +107,7 @@ class Survey:
 
     def _read_log_start(self) -> tuple[int, bool]:
         """The log start by its checkpoint and the state file, and whether the two contradict each other."""
-        deleted = self.store.read_decoded(names.LOG_START, checkpoints.decode_offset)
+        deleted = self.store.read_decoded(names.LOG_START, checkpoints.decode_offset_checkpoint)
         stated = self.state.log_start if self.state else 0
         has_both = names.LOG_START in self.sizes and self.state is not None
         return max(deleted or 0, stated), has_both and (deleted is None or deleted > stated)
@@ -211,11 +211,11 @@ class Sieve:
         try:
             self._size = store.files.size(self._fd)
             if offset > self._base and self._size:
-                self._seek(offset)
+                self._seek_by_offset_index(offset)
             yield from self._scan_batches_and_holes()
         except OSError as error:
             if error.errno != errno.EIO:
-                raise wrap_os_error(error, "read", store.path(name)) from error
+                raise wrap_os_error(error, "read", store.file_path(name)) from error
             yield self.hole_to_segment_end("the disk cannot read it")
         finally:
             store.files.close(self._fd)
@@ -226,7 +226,7 @@ class Sieve:
 
     def _scan_batches_and_holes(self) -> Iterator[tuple[int, BatchHeader] | Hole]:
         while self.position < self._size:
-            walk, what, epoch = self._walk_from(self.position), "", None
+            walk, what, epoch = self._batch_walker_from(self.position), "", None
             for position, header in walk:
                 if what := self._find_header_fault(position, header):
                     epoch = header.leader_epoch
@@ -241,10 +241,10 @@ class Sieve:
                     return
                 self.position, self.offset = behind
                 yield hole._replace(stop=self.position, end=self.offset)
-        if self._ends_early():
+        if self._is_missing_tail_offsets():
             yield self.hole_to_segment_end("the records from here on are missing")
 
-    def _ends_early(self) -> bool:
+    def _is_missing_tail_offsets(self) -> bool:
         survey = self._survey
         if self._end < LONG_MAX:
             return max(self.offset, survey.gaps_end) < self._end
@@ -252,12 +252,12 @@ class Sieve:
             max(self.offset, survey.start) < survey.certain and (gaps.read_saved_end(self._store) or 0) < survey.certain
         )
 
-    def _walk_from(self, position: int) -> Walk:
+    def _batch_walker_from(self, position: int) -> Walk:
         return Walk(self._store.files, self._fd, position, self._size, next_offset=_LOWEST, check_from=_LOWEST)
 
     def _valid_header_at(self, position: int) -> BatchHeader | None:
         """The batch at this position, if its CRC is right."""
-        return next((header for _, header in islice(self._walk_from(position), 1)), None)
+        return next((header for _, header in islice(self._batch_walker_from(position), 1)), None)
 
     def _find_header_fault(self, position: int, header: BatchHeader) -> str:
         """What is wrong with the fields that the CRC does not cover."""
@@ -338,12 +338,12 @@ class Sieve:
 
     def _read_offset_index(self) -> bytes:
         try:
-            data = self._store.read(names.segment_stem(self._base) + names.INDEX, INDEX_MAX) or b""
+            data = self._store.read_small_file(names.segment_stem(self._base) + names.INDEX, INDEX_MAX) or b""
         except StorageError:
             return b""  # the index only shortens a search
         return data[: len(data) - len(data) % indexes.OFFSET_ENTRY.size]
 
-    def _seek(self, offset: int) -> None:
+    def _seek_by_offset_index(self, offset: int) -> None:
         data, entry = self._read_offset_index(), indexes.OFFSET_ENTRY
         indexed = self._survey.indexed
         if indexed is not None and indexed.segment == self._base and offset <= self._survey.recovery_point:
@@ -375,7 +375,7 @@ def find_damage_at_startup(store: Store, config: LogConfig) -> str:
     return ""
 
 
-def has_wrong_length(store: Store, config: LogConfig, base: int, walk: Walk) -> bool:
+def has_corrupt_batch_length(store: Store, config: LogConfig, base: int, walk: Walk) -> bool:
     """Whether the batch that has ended this walk only looks torn: a sound batch follows it, or its CRC is right."""
     survey = Survey(store, config)
     size = survey.segment_size(base)

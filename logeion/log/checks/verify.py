@@ -58,13 +58,13 @@ class Verifier:
 
     def __init__(self, directory: Path, files: Files | None = None) -> None:
         self._log = LogAtRest(directory, files)
-        self._log.check_is_log()
+        self._log.check_has_segments()
         self._report = Report(directory=str(directory), segments=len(self._log.segments))
         self._epochs: list[tuple[int, int]] = []
         # The offset after each epoch's last batch. Compaction may have removed the first batches of the next epoch.
         self._epoch_ends: dict[int, int] = {}
         self._aborts = AbortsCheck()
-        self._survey = survey = self._log.build_survey(LogConfig())
+        self._survey = survey = self._log.survey_expected_contents(LogConfig())
         # A node syncs the recovery point before it begins a second segment. Other directories were copied here.
         opened = names.RECOVERY_POINT in survey.sizes or (names.LOCK in survey.sizes and len(survey.bases) == 1)
         # The segments that the next start checks and indexes anew.
@@ -87,13 +87,13 @@ class Verifier:
             self._check_no_missing_records()
         for producer, first in self._aborts.open.items():
             report.notes.append(f"producer {producer} has an open transaction from offset {first}")
-        self._check_epochs(end)
+        self._check_leader_epochs(end)
         self._check_checkpoint_files(end)
         self._check_journal()
-        self._check_tier()
+        self._check_tier_state()
         return report
 
-    def _check_tier(self) -> None:
+    def _check_tier_state(self) -> None:
         survey = self._survey
         if survey.tier is None and (survey.tiered or names.TIER in survey.sizes):
             self._report_problem(names.TIER, -1, "the file is missing or damaged; the next start writes it again")
@@ -109,7 +109,7 @@ class Verifier:
         if files.lacking:
             notes.append(f"{files.lacking} appends are only in the journal: the next start copies them to the segment")
         # If the segment lacks these bytes too, that is a problem of the segment.
-        notes += [f"{self._log.store.path(name)}: the journal has damaged entries" for name in files.damaged]
+        notes += [f"{self._log.store.file_path(name)}: the journal has damaged entries" for name in files.damaged]
 
     def _check_no_missing_records(self) -> None:
         for found in self._survey.walk_batches_and_holes(self._survey.recovery_point):
@@ -117,20 +117,21 @@ class Verifier:
                 self._report_problem(names.segment_stem(found.segment) + names.LOG, found.position, found.what)
 
     def _report_problem(self, name: str, position: int, what: str, *, harmless: bool = False) -> None:
-        path, parts = self._log.store.path(name), names.parse_segment_name(name)
+        path, parts = self._log.store.file_path(name), names.parse_segment_name(name)
         if harmless or (parts is not None and parts.kind != names.LOG and parts.base in self._unsynced):
             self._report.notes.append(f"{path}: {what}; a power cut can cause this, and a start copes with it")
         else:
             self._report.problems.append(Problem(path=path, position=position, what=what))
 
-    def _is_torn(self, segment: OfflineSegment, offset: int) -> bool:
+    def _is_torn_write(self, segment: OfflineSegment, offset: int) -> bool:
         """Whether a power cut explains the bad bytes at this offset."""
         if segment.base not in self._unsynced or offset < self._survey.certain:
             return False
         holes = (found for found in Sieve(self._survey, segment.base).run() if isinstance(found, Hole))
         return all(
             hole.stop >= segment.size
-            or _UNWRITTEN in self._log.read(segment, hole.position, min(hole.stop - hole.position, 1 << 26))
+            or _UNWRITTEN
+            in self._log.read_segment_bytes(segment, hole.position, min(hole.stop - hole.position, 1 << 26))
             for hole in holes
         )
 
@@ -157,18 +158,18 @@ class Verifier:
         self._report.bytes += walk.position
         if walk.fault == "torn" and last:
             self._report.notes.append(
-                f"{self._log.store.path(name)}: the last batch at byte {walk.position} is incomplete: it is being "
+                f"{self._log.store.file_path(name)}: the last batch at byte {walk.position} is incomplete: it is being "
                 "written, or the next start removes it"
             )
         elif walk.fault:
             what = "the last batch is incomplete" if walk.fault == "torn" else walk.fault
-            self._report_problem(name, walk.position, what, harmless=self._is_torn(segment, end))
+            self._report_problem(name, walk.position, what, harmless=self._is_torn_write(segment, end))
         elif walk.position < segment.size:
             self._report_problem(name, walk.position, "these bytes are not a batch")
         if not walk.fault or last:
-            self._check_index(segment, places)
+            self._check_offset_index(segment, places)
             self._check_time_index(segment, places)
-        self._check_aborts(segment, end)
+        self._check_txn_index(segment, end)
         return end
 
     def _track_transactional_batch(self, segment: OfflineSegment, position: int, header: BatchHeader) -> None:
@@ -177,9 +178,9 @@ class Verifier:
         except CorruptMessageError as error:
             self._report_problem(names.segment_stem(segment.base) + names.LOG, position, str(error))
 
-    def _check_aborts(self, segment: OfflineSegment, end: int) -> None:
+    def _check_txn_index(self, segment: OfflineSegment, end: int) -> None:
         name = names.segment_stem(segment.base) + names.TXN_INDEX
-        entries = txn_index.decode(self._log.store.read(name, 1 << 30) or b"")
+        entries = txn_index.decode(self._log.store.read_small_file(name, 1 << 30) or b"")
         for position, what in islice(self._aborts.find_index_problems(entries, end), 1):
             self._report_problem(name, position, what)
 
@@ -199,10 +200,10 @@ class Verifier:
         finally:
             self._log.files.close(fd)
         if size % entry.size:
-            self._report.notes.append(f"{self._log.store.path(name)}: the last entry is incomplete")
+            self._report.notes.append(f"{self._log.store.file_path(name)}: the last entry is incomplete")
         return [(row[0], row[1]) for row in entry.iter_unpack(data[: len(data) // entry.size * entry.size])]
 
-    def _check_index(self, segment: OfflineSegment, places: list[tuple[int, int, int]]) -> None:
+    def _check_offset_index(self, segment: OfflineSegment, places: list[tuple[int, int, int]]) -> None:
         name = names.segment_stem(segment.base) + names.INDEX
         before = (-1, -1)
         walked = self._log.last_walk.position
@@ -237,8 +238,8 @@ class Verifier:
                 )
                 return
 
-    def _check_epochs(self, end: int) -> None:
-        data = self._log.store.read(names.EPOCHS, 1 << 24)
+    def _check_leader_epochs(self, end: int) -> None:
+        data = self._log.store.read_small_file(names.EPOCHS, 1 << 24)
         if data is None:
             return
         try:
@@ -262,9 +263,9 @@ class Verifier:
                 return
 
     def _read_log_start(self) -> int:
-        data = self._log.store.read(names.LOG_START, checkpoints.LIMIT)
+        data = self._log.store.read_small_file(names.LOG_START, checkpoints.LIMIT)
         try:
-            return checkpoints.decode_offset(data) if data else self._report.start_offset
+            return checkpoints.decode_offset_checkpoint(data) if data else self._report.start_offset
         except MalformedError as error:
             self._report_problem(names.LOG_START, -1, str(error))
             return self._report.start_offset
@@ -274,7 +275,7 @@ class Verifier:
         for name, entry in sorted(self._log.entries.items()):
             parts = names.parse_segment_name(name)
             if parts is not None and parts.kind == names.SNAPSHOT and not parts.state:
-                data = self._log.store.read(name, 1 << 30) or b""
+                data = self._log.store.read_small_file(name, 1 << 30) or b""
                 try:
                     ProducerStates.decode_snapshot(data)
                 except MalformedError as error:
@@ -284,35 +285,37 @@ class Verifier:
             elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known_file(name):
                 self._report_problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
         if self._log.file_size(names.FAILED) >= 0:
-            failure = checkpoints.decode_failure(self._log.store.read(names.FAILED, checkpoints.LIMIT) or b"")
+            failure = checkpoints.decode_sync_failure(
+                self._log.store.read_small_file(names.FAILED, checkpoints.LIMIT) or b""
+            )
             self._report_problem(names.FAILED, -1, f"a sync of this log has failed: {failure.cause}")
-        if (mark := self._log.store.read(names.DAMAGED, checkpoints.LIMIT)) is not None:
+        if (mark := self._log.store.read_small_file(names.DAMAGED, checkpoints.LIMIT)) is not None:
             self._report_problem(
                 names.DAMAGED, -1, f"the log waits for its repair: {mark.decode(errors='replace').strip()}"
             )
-        topic_id = self._log.store.read(names.METADATA, checkpoints.LIMIT)
+        topic_id = self._log.store.read_small_file(names.METADATA, checkpoints.LIMIT)
         if topic_id and not checkpoints.is_torn_topic_id(topic_id):
             try:
                 checkpoints.decode_topic_id(topic_id)
             except MalformedError as error:
                 self._report_problem(names.METADATA, -1, str(error))
-        synced_end = self._log.store.read(names.SYNCED_END, checkpoints.LIMIT)
+        synced_end = self._log.store.read_small_file(names.SYNCED_END, checkpoints.LIMIT)
         if synced_end:
             try:
                 checkpoints.decode_synced_end(synced_end)
             except MalformedError as error:
-                self._report.notes.append(f"{self._log.store.path(names.SYNCED_END)}: {error}")
-        state = self._log.store.read(names.STATE, checkpoints.LIMIT)
+                self._report.notes.append(f"{self._log.store.file_path(names.SYNCED_END)}: {error}")
+        state = self._log.store.read_small_file(names.STATE, checkpoints.LIMIT)
         if state:
             try:
                 decoded = checkpoints.State.decode(state)
             except MalformedError as error:
-                self._report.notes.append(f"{self._log.store.path(names.STATE)}: {error}")
+                self._report.notes.append(f"{self._log.store.file_path(names.STATE)}: {error}")
                 return
             self._report.start_offset = max(self._report.start_offset, min(decoded.log_start, end))
 
 
-def verify(directory: Path, files: Files | None = None) -> Report:
+def verify_log_directory(directory: Path, files: Files | None = None) -> Report:
     """Check a partition's directory; see ``Verifier``."""
     if not os.path.isdir(directory) and files is None:
         raise StorageError(f"there is no directory {directory}", directory)

@@ -22,19 +22,19 @@ def add_keys_to_offset_map(latest: OffsetMap, header: BatchHeader, body: memoryv
         if walk.index >= 0:
             yield None
         while walk.next_record():
-            _check_offset(walk, header)
+            _check_offset_delta(walk, header)
             if walk.key_size < 0:
-                latest.stage_keyless()
+                latest.stage_keyless_record()
                 continue
             if walk.key_size < PAGE_BYTES:
-                first, second = latest.hash.hash_short(walk.copy_bytes(walk.key_at, walk.key_at + walk.key_size))
+                first, second = latest.hash.hash_short_key(walk.copy_bytes(walk.key_at, walk.key_at + walk.key_size))
             else:
                 first, second = yield from _hash_key_in_thread(latest, walk, body)
             latest.stage_key_hash(first, second, walk.is_tombstone)
     for start in range(0, header.count, PAGE_ITEMS):
         if start:
             yield None
-        latest.apply_staged(start, min(start + PAGE_ITEMS, header.count))
+        latest.insert_staged_keys(start, min(start + PAGE_ITEMS, header.count))
 
 
 def drop_outdated_records(
@@ -51,14 +51,16 @@ def drop_outdated_records(
         if walk.index >= 0:
             yield None
         while walk.next_record():
-            _check_offset(walk, header)
+            _check_offset_delta(walk, header)
             if walk.key_size < 0 or (walk.is_tombstone and expired):
                 continue
             if marks is not None:
                 keeps = marks[walk.index] == 1
             else:
                 if walk.key_size < PAGE_BYTES:
-                    first, second = latest.hash.hash_short(walk.copy_bytes(walk.key_at, walk.key_at + walk.key_size))
+                    first, second = latest.hash.hash_short_key(
+                        walk.copy_bytes(walk.key_at, walk.key_at + walk.key_size)
+                    )
                 else:
                     first, second = yield from _hash_key_in_thread(latest, walk, body)
                 keeps = not latest.has_newer_record(first, second, header.base_offset + walk.index)
@@ -89,7 +91,7 @@ def rebuild_batch(kept: bytes, horizon: int | None, header: BatchHeader, body: m
             if not count and horizon is None:
                 base = walk.timestamp
             newest, count = max(newest, walk.timestamp), count + 1
-            if base != header.base_timestamp or header.log_append_time:
+            if base != header.base_timestamp or header.has_log_append_time:
                 out += walk.copy_bytes(start, stop)
                 write_record_prefix(out, walk.timestamp - base, walk.offset_delta, walk.stop - walk.rest)
                 start = walk.rest
@@ -103,7 +105,7 @@ def rebuild_batch(kept: bytes, horizon: int | None, header: BatchHeader, body: m
                 yield None
         out += walk.copy_bytes(start, stop)
     attributes = header.attributes & ~DELETE_HORIZON | (0 if horizon is None else DELETE_HORIZON)
-    packed = yield from compress_body(header.codec, out)
+    packed = yield from compress_body(header.compression_codec, out)
     return _repack_batch(header, attributes, base, newest, count, packed)
 
 
@@ -129,10 +131,10 @@ def _repack_batch(header: BatchHeader, attributes: int, base: int, newest: int, 
     )
 
 
-def _check_offset(walk: RecordWalk, header: BatchHeader) -> None:
+def _check_offset_delta(walk: RecordWalk, header: BatchHeader) -> None:
     if not 0 <= walk.offset_delta <= header.last_offset_delta:
         raise CorruptMessageError(f"a record has the offset delta {walk.offset_delta}")
 
 
 def _hash_key_in_thread(latest: OffsetMap, walk: RecordWalk, body: memoryview) -> Steps[tuple[int, int]]:
-    return run_in_thread(partial(latest.hash.hash_long, body[walk.key_at : walk.key_at + walk.key_size]))
+    return run_in_thread(partial(latest.hash.hash_long_key, body[walk.key_at : walk.key_at + walk.key_size]))

@@ -44,7 +44,7 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
     A truncation, a reset or retention between two steps ends the compaction early. ``map_bytes`` limits the map of
     keys. Raises ``StorageError``.
     """
-    log.lock.ensure_usable()
+    log.lock.ensure_log_open()
     if not _is_compaction_enabled(log):
         return
     roll_if_overdue(log, now_ms)
@@ -57,9 +57,9 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
     candidates = _cleanable_segments(log, now_ms, log.durability.recovery_point)
     if not _is_worth_compacting(log, candidates, now_ms):
         return
-    generation, start, first = log.generation, log.start_offset, candidates[0].base
+    generation, start, first = log.segments_generation, log.start_offset, candidates[0].base
     end = log.segment_files.end_offset_of(candidates[-1])
-    begin = max(cleaner_checkpoint.read(log.store), first)
+    begin = max(cleaner_checkpoint.read_cleaned_offset(log.store), first)
     # After an earlier release's truncation the checkpoint may lie inside a batch.
     if (found := _segments_between(log, begin, end)[0].locate_batch(begin)) is not None:
         begin = min(begin, found[1].base_offset)
@@ -68,7 +68,7 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
         for need in steps:
             yield need
             if (
-                log.generation != generation
+                log.segments_generation != generation
                 or log.start_offset != start
                 or first not in log.segments
                 or log.tier.is_enabled
@@ -83,7 +83,7 @@ def _is_compaction_enabled(log: Log) -> bool:
 def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[None]:
     while begin < end:
         transactions = CompactedTransactions()
-        for aborted in log.aborts.read_aborts_from(0):
+        for aborted in log.aborted_transactions.read_aborts_from(0):
             transactions.add_aborted(aborted)
             yield None
         # The map must have room for any one batch, or no round would get past that batch.
@@ -93,7 +93,7 @@ def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: in
             segments = _segments_between(log, 0, latest.end)
             stop = log.segment_files.end_offset_of(segments[-1])
             yield Syncs()
-            gaps.allow_below(log.store, stop, log.end_offset)
+            gaps.allow_gaps_below(log.store, stop, log.end_offset)
             yield None
             for group in _group_segments_by_size(log, segments):
                 cleaner = Cleaner(log, group, latest, transactions, now_ms, stop)
@@ -105,7 +105,7 @@ def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: in
                     cleaner.discard_output()
                 yield None
         begin = latest.end
-        cleaner_checkpoint.advance(log.store, begin)
+        cleaner_checkpoint.write_cleaned_offset(log.store, begin)
 
 
 def _segments_between(log: Log, begin: int, end: int) -> list[Segment]:
@@ -115,7 +115,7 @@ def _segments_between(log: Log, begin: int, end: int) -> list[Segment]:
     return list(log.segments.values()[max(log.segments.bisect_right(begin) - 1, 0) : log.segments.bisect_left(end)])
 
 
-def is_due(log: Log, now_ms: int) -> bool:
+def is_compaction_due(log: Log, now_ms: int) -> bool:
     """Whether a compaction would have work. A log at rest stays at rest. Raises ``StorageError``."""
     if not log.config.compact:
         return False
@@ -145,7 +145,7 @@ def _is_roll_overdue(log: Log, now_ms: int) -> bool:
     written = active.modified_ms()
     if now_ms - written <= min(limit, QUIET_MS):
         return False
-    began = active.first_timestamp()
+    began = active.first_batch_max_timestamp()
     return now_ms - (began if began >= 0 else written) > limit
 
 
@@ -170,7 +170,9 @@ def _cleanable_segments(log: Log, now_ms: int, recovery_point: int) -> list[Segm
 def _is_worth_compacting(log: Log, candidates: list[Segment], now_ms: int) -> bool:
     if not candidates:
         return False
-    dirty = _segments_between(log, cleaner_checkpoint.read(log.store), log.segment_files.end_offset_of(candidates[-1]))
+    dirty = _segments_between(
+        log, cleaner_checkpoint.read_cleaned_offset(log.store), log.segment_files.end_offset_of(candidates[-1])
+    )
     if not dirty:
         return False
     total = sum(segment.size for segment in candidates)
@@ -179,7 +181,7 @@ def _is_worth_compacting(log: Log, candidates: list[Segment], now_ms: int) -> bo
         return True
     if log.config.max_compaction_lag_ms == LONG_MAX:
         return False
-    first = min((began for segment in dirty if (began := segment.first_timestamp()) >= 0), default=now_ms)
+    first = min((began for segment in dirty if (began := segment.first_batch_max_timestamp()) >= 0), default=now_ms)
     return now_ms - first > log.config.max_compaction_lag_ms
 
 

@@ -27,11 +27,11 @@ class KeyHash:
         self._k1: u64 = _read_word(secret, 8, 16)
         self._blake = blake2b(digest_size=16, salt=secret)
 
-    def hash_short(self, key: bytes) -> tuple[u64, u64]:
+    def hash_short_key(self, key: bytes) -> tuple[u64, u64]:
         """Compiled, SipHash costs less than the calls of ``hashlib``."""
-        return siphash(self._k0, self._k1, key) if _COMPILED else self.hash_long(key)
+        return siphash(self._k0, self._k1, key) if _COMPILED else self.hash_long_key(key)
 
-    def hash_long(self, key: bytes | memoryview) -> tuple[u64, u64]:
+    def hash_long_key(self, key: bytes | memoryview) -> tuple[u64, u64]:
         """BLAKE2, which lets other threads run meanwhile."""
         state = self._blake.copy()
         state.update(key)

@@ -15,7 +15,7 @@ from logeion.wire.errors import StorageError
 from ..batches.bodies import UNREADABLE, with_decompressed_body
 from ..config import LONG_MAX
 from ..disk.segment import Segment
-from ..disk.swap import finish_swap
+from ..disk.swap import finish_segment_swap
 from ..formats import index as indexes
 from ..formats import names
 from ..log import Log
@@ -42,7 +42,7 @@ class _BatchReader:
         self._piece = b""
         self._piece_at = 0
 
-    def read(self, position: int, header: BatchHeader) -> bytes:
+    def read_batch(self, position: int, header: BatchHeader) -> bytes:
         """Raises ``StorageError``, also if the CRC is wrong."""
         segment = self._segment
         if position + header.size > self._piece_at + len(self._piece):
@@ -65,7 +65,7 @@ def build_offset_map(
                     latest.end = header.base_offset
                     return
                 yield from _apply_to_records(
-                    log, reader.read(position, header), header, partial(add_keys_to_offset_map, latest)
+                    log, reader.read_batch(position, header), header, partial(add_keys_to_offset_map, latest)
                 )
             yield None
     latest.end = end
@@ -83,7 +83,7 @@ def _apply_to_records(
     if header.count > _readable_record_count(log, header):
         return None
     try:
-        if not header.codec:
+        if not header.compression_codec:
             return (yield from use(header, memoryview(batch)[HEADER_SIZE:]))
         return (yield from with_decompressed_body(batch, header, log.config, partial(use, header)))
     except UNREADABLE:
@@ -126,14 +126,14 @@ class Cleaner:
         for segment in self._group:
             reader = _BatchReader(segment)
             for position, header in segment.walk_batches(0):
-                kept = yield from self._clean_batch(reader.read(position, header), header)
+                kept = yield from self._clean_batch(reader.read_batch(position, header), header)
                 if kept is not None:
                     self._append_batch(kept)
                 if self._size - self._synced >= _SYNC_BYTES:
                     yield Syncs()
-                    self._sync()
+                    self._sync_cleaned_file()
                 yield None
-        self._flush()
+        self._write_buffered_batches()
         # The new segment takes the age of the old ones: without timestamps, retention goes by the last write.
         self._store.files.set_modified_ms(self._fd, max(segment.modified_ms() for segment in self._group))
 
@@ -148,8 +148,8 @@ class Cleaner:
                 kept = build_empty_batch(header)
             elif header.count and header.base_offset < self._latest.end:
                 # A batch behind the map stays as it is: its tombstones must not expire before they have had effect.
-                kept = (yield from self._drop_outdated(batch, header)) or batch
-            if kept and not read_header(kept).count and not self._is_last_of_producer(header):
+                kept = (yield from self._drop_superseded_records(batch, header)) or batch
+            if kept and not read_header(kept).count and not self._is_producers_last_batch(header):
                 kept = None
         if kept is None and header.next_offset == self._stop:
             # Only the round's last batch may tell a reader or a new replica where the log ends (KAFKA-17076).
@@ -157,7 +157,7 @@ class Cleaner:
         self._changed |= kept != batch
         return kept
 
-    def _drop_outdated(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
+    def _drop_superseded_records(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """None if the batch stays as it is. The marks alone often decide, and then nothing is decompressed."""
         log, latest = self._log, self._latest
         if header.count > _readable_record_count(log, header):
@@ -174,10 +174,10 @@ class Cleaner:
 
     def _clean_control_batch(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """The control batch to write; None drops it."""
-        state = self._log.producers.get(header.producer_id)
+        state = self._log.producer_states.get(header.producer_id)
         # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
         fences = state is not None and not state.recent and state.epoch == header.producer_epoch
-        if not self._transactions.end_transaction_if_seen(header) and not fences and header.has_producer:
+        if not self._transactions.end_transaction_if_seen(header) and not fences and header.has_producer_id:
             if header.delete_horizon_ms is None:
                 dated = partial(rebuild_batch, b"\1" * min(header.count, 1), self._horizon)
                 return (yield from _apply_to_records(self._log, batch, header, dated)) or batch
@@ -192,14 +192,14 @@ class Cleaner:
         horizon = header.delete_horizon_ms
         return horizon is not None and self._now_ms > horizon and not self._log.replica_is_behind
 
-    def _is_last_of_producer(self, header: BatchHeader) -> bool:
+    def _is_producers_last_batch(self, header: BatchHeader) -> bool:
         """Whether this is the producer's last batch.
 
         The producer's next batch is checked against its sequence, also after a start without a snapshot.
         """
         if header.producer_id < 0:
             return False
-        state = self._log.producers.get(header.producer_id)
+        state = self._log.producer_states.get(header.producer_id)
         return state is not None and bool(state.recent) and state.batches[-1].last_offset == header.last_offset
 
     def _append_batch(self, batch: bytes) -> None:
@@ -209,15 +209,15 @@ class Cleaner:
         self._pieces.append(batch)
         self._waiting += len(batch)
         if self._waiting >= _PIECE:
-            self._flush()
+            self._write_buffered_batches()
 
-    def _flush(self) -> None:
+    def _write_buffered_batches(self) -> None:
         if self._pieces:
             name = self._name + names.LOG + names.CLEANED
             self._size += self._store.write(self._fd, name, self._pieces, self._size)
             self._pieces, self._waiting = [], 0
 
-    def _sync(self) -> None:
+    def _sync_cleaned_file(self) -> None:
         self._store.sync(self._fd, self._name + names.LOG + names.CLEANED)
         self._synced = self._size
 
@@ -226,26 +226,26 @@ class Cleaner:
         if not self._changed:
             return
         store, log = self._store, self._log
-        self._sync()
-        self._builder.finish()
+        self._sync_cleaned_file()
+        self._builder.add_final_time_entry()
         # A replay from an older snapshot would never find the end of a transaction that was open then.
-        log.snapshots.drop_through(self._last_dropped_marker)
+        log.producer_snapshots.drop_at_or_below(self._last_dropped_marker)
         for suffix, data in ((names.INDEX, self._builder.offsets), (names.TIME_INDEX, self._builder.times)):
-            store.replace(self._name + suffix + names.SWAP, bytes(data), durable=True)
+            store.replace_file(self._name + suffix + names.SWAP, bytes(data), durable=True)
         store.rename(self._name + names.LOG + names.CLEANED, self._name + names.LOG + names.SWAP)
         store.sync_directory()
         try:
-            finish_swap(store, self._group[0].base, self._last_offset)
+            finish_segment_swap(store, self._group[0].base, self._last_offset)
         except StorageError as error:
             # The swap is decided but not finished: the files no longer match the memory. The next start finishes it.
-            log.durability.fence_log(error)
+            log.durability.mark_log_failed(error)
             raise
         new = Segment(store, self._group[0].base, size=self._size)
         new.adopt_index_state(self._builder)
-        # ``finish_swap`` removes old segments only up to the last offset kept. Later ones have no record left.
-        log.segment_files.replace(self._group, new)
-        log.watermark.forget_positions()
-        drop_orphaned_snapshots(store, log.snapshots.offsets, log.segments)
+        # ``finish_segment_swap`` removes old segments only up to the last offset kept. Later ones have no record left.
+        log.segment_files.replace_segments(self._group, new)
+        log.watermark.clear_cached_positions()
+        drop_orphaned_snapshots(store, log.producer_snapshots.offsets, log.segments)
 
     def discard_output(self) -> None:
         """Close and remove an unfinished output file."""

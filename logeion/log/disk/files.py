@@ -47,7 +47,7 @@ class Files:
         """Close the descriptor."""
         os.close(fd)
 
-    def duplicate(self, fd: int) -> int:
+    def duplicate_descriptor(self, fd: int) -> int:
         """A second descriptor of the same open file, for a sync in another thread."""
         return os.dup(fd)
 
@@ -59,9 +59,9 @@ class Files:
         """Write the pieces at position ``at``; returns the bytes written, which may be fewer than asked."""
         return host.write_buffers(fd, buffers, at)
 
-    def is_cached(self, fd: int, position: int, size: int) -> bool:
+    def is_in_page_cache(self, fd: int, position: int, size: int) -> bool:
         """Whether these bytes are in the page cache; True where that cannot be told."""
-        return host.is_cached(fd, position, size)
+        return host.is_in_page_cache(fd, position, size)
 
     def load(self, fd: int, position: int, size: int) -> None:
         """Bring these bytes into the page cache. An error is ignored here: it comes again when they are sent."""
@@ -101,9 +101,9 @@ class Files:
         opened or last synced."""
         host.check_writeback_error(fd)
 
-    def dirty_bytes(self) -> int:
+    def dirty_page_cache_bytes(self) -> int:
         """How much the page cache has to write to devices, for all processes of the host."""
-        return host.dirty_bytes()
+        return host.dirty_page_cache_bytes()
 
     def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         """The free bytes and the size of the file system that has this directory."""
@@ -131,12 +131,12 @@ class Files:
         """Set the time at which the open file was last written to."""
         os.utime(fd, ns=(time_ms * 1_000_000, time_ms * 1_000_000))
 
-    def identity(self, fd: int) -> tuple[int, int]:
+    def device_and_inode(self, fd: int) -> tuple[int, int]:
         """Device and inode of the open file: two paths with equal identity are one file."""
         status = os.fstat(fd)
         return status.st_dev, status.st_ino
 
-    def identity_at(self, path: str) -> tuple[int, int]:
+    def device_and_inode_at(self, path: str) -> tuple[int, int]:
         """Device and inode of the file that has this name now."""
         status = os.stat(path)
         return status.st_dev, status.st_ino
@@ -188,16 +188,16 @@ class Files:
         """Remove the name; the bytes live on while a descriptor is open."""
         os.unlink(path)
 
-    def copy(self, source: int, target: int, size: int) -> None:
+    def copy_first_bytes(self, source: int, target: int, size: int) -> None:
         """The first ``size`` bytes of one open file into an empty one, without passing through this process."""
         done = 0
         while done < size:
-            copied = host.copy_range(source, target, size - done, done)
+            copied = host.copy_file_range(source, target, size - done, done)
             if copied == 0:
                 raise OSError(5, "the source is shorter than the part to copy")
             done += copied
 
-    def lock(self, path: str) -> int:
+    def acquire_file_lock(self, path: str) -> int:
         """Hold the file's exclusive lock for as long as the returned descriptor is open.
 
         Raises ``BlockingIOError`` at once when another process holds the lock. A forked child would keep it, so a
@@ -219,9 +219,9 @@ class Files:
         """The id of the mount that has this directory; empty if unknown. If it has changed, the page cache was lost."""
         return host.mount_id(path)
 
-    def ignores_case(self, path: str) -> bool:
+    def is_case_insensitive(self, path: str) -> bool:
         """Whether two names in this directory are one file if they differ only in case."""
-        return host.ignores_case(Path(path))
+        return host.is_case_insensitive(Path(path))
 
     # Built from the above ----------------------------------------------------------------------------------------
 

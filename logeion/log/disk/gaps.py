@@ -19,12 +19,12 @@ def gapless_from_offset(store: Store, *, compact: bool) -> int:
     """The offset from which on the log has no gap. An older release, or Kafka, has not written it down."""
     known = read_saved_end(store)
     if known is None:
-        signs = (store.files.exists(store.path(name)) for name in (names.CLEANER, names.GAPS_END))
+        signs = (store.files.exists(store.file_path(name)) for name in (names.CLEANER, names.GAPS_END))
         return LONG_MAX if compact or any(signs) else 0
-    return max(known, store.read_decoded(names.CLEANER, checkpoints.decode_offset) or 0)
+    return max(known, store.read_decoded(names.CLEANER, checkpoints.decode_offset_checkpoint) or 0)
 
 
-def allow_below(store: Store, below: int, log_end: int) -> None:
+def allow_gaps_below(store: Store, below: int, log_end: int) -> None:
     """Allow gaps below this offset. The first call allows those that the log may have already."""
     known = read_saved_end(store)
     if known is None or known < below:
@@ -32,12 +32,12 @@ def allow_below(store: Store, below: int, log_end: int) -> None:
 
 
 def lower_gaps_end(store: Store, log_end: int) -> None:
-    """After a truncation: a gap among the next records is a loss again, unless ``allow_below`` is called."""
+    """After a truncation: a gap among the next records is a loss again, unless ``allow_gaps_below`` is called."""
     if (read_saved_end(store) or 0) > log_end:
         store.sync_directory()  # no power cut may bring the removed segments back, with their gaps
         _write_gaps_end(store, log_end)
 
 
 def _write_gaps_end(store: Store, offset: int) -> None:
-    store.replace(names.GAPS_END, checkpoints.encode_synced_end(offset), durable=True)
+    store.replace_file(names.GAPS_END, checkpoints.encode_synced_end(offset), durable=True)
     store.sync_directory()

@@ -98,7 +98,7 @@ def capacity_for_free_space(free: int, limit: int) -> int:
 
 
 class Journal:
-    """The writer's side of one file. The first ``create_link`` creates it, and the last ``release_link`` closes it."""
+    """The writer's side of one file. The first ``create_hard_link`` creates it, and the last ``release_link`` closes it."""
 
     def __init__(self, files: Files, mark: bytes) -> None:
         self.mark: bytes = mark
@@ -114,13 +114,13 @@ class Journal:
         # Whether a sync may be using the descriptor.
         self._syncing = False
 
-    def create_link(self, store: Store, segment: int) -> names.Link:
+    def create_hard_link(self, store: Store, segment: int) -> names.Link:
         """Give this log a link for its segment. The link is durable with the directory's next sync.
 
         Raises ``StorageError``, for example if the directory lies on another file system.
         """
         link = names.Link(segment, self.mark, self._links)
-        path = store.path(link.name)
+        path = store.file_path(link.file_name)
         try:
             if self._fd < 0:
                 self._fd = self._files.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
@@ -139,7 +139,7 @@ class Journal:
         self.closed = not self._paths
         self._close_if_unused()
 
-    def write(self, entries: list[Entry]) -> None:
+    def append_entries(self, entries: list[Entry]) -> None:
         """Append the entries. ``sync`` and ``on_sync_finished`` must follow, unless this raises ``OSError``."""
         pieces = [b"".join([encode(self.mark, entry) for entry in entries])]
         end = self.end + len(pieces[0])

@@ -33,7 +33,7 @@ def forbid_sync_in_thread() -> None:
 
 def warn_if_sync_forbidden() -> None:
     """The calling thread is about to sync. Only the first such sync is reported."""
-    if get_ident() in _watched and not is_exempt():
+    if get_ident() in _watched and not is_sync_allowed_in_thread():
         _watched.discard(get_ident())
         log.warning("%s in %s; no data is at risk, but %s", WARNING, _format_call_stack(), _PLEASE_REPORT)
 
@@ -48,12 +48,12 @@ def call_with_sync_allowed(call: Callable[[], T]) -> T:
         _exempt.remove(thread)
 
 
-def is_exempt() -> bool:
+def is_sync_allowed_in_thread() -> bool:
     """Whether the calling thread is within ``call_with_sync_allowed``."""
     return get_ident() in _exempt
 
 
-def report_race(directory: str) -> None:
+def report_concurrent_log_use(directory: str) -> None:
     """The caller uses this log, although a disk job has it. Tests replace this function by one that raises."""
     log.warning("%s: %s in %s; %s", RACE_WARNING, directory, _format_call_stack(), _PLEASE_REPORT)
 

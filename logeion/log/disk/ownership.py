@@ -44,4 +44,4 @@ class Ownership:
     def check_current_thread(self) -> None:
         """The caller is about to change the log, or to search its segments."""
         if self.thread != ANY_THREAD and self.thread != get_ident():
-            loop_guard.report_race(self._directory)
+            loop_guard.report_concurrent_log_use(self._directory)

@@ -88,7 +88,7 @@ class Journals:
 
     def read_entries(self, store: Store, link: names.Link) -> list[Entry | None]:
         """The entries of this link, oldest first; None for a torn or damaged one. Raises ``StorageError``."""
-        files, fd = store.files, store.open_read(link.name)
+        files, fd = store.files, store.open_read(link.file_name)
         try:
             with self._lock:
                 index = self._indexes[link.mark] = self._indexes.pop(link.mark, _Index())
@@ -98,19 +98,19 @@ class Journals:
                 places = sorted(index.places[link.number].items())
             return _read_entries(files, fd, places)
         except OSError as error:
-            raise wrap_os_error(error, "read", store.path(link.name)) from error
+            raise wrap_os_error(error, "read", store.file_path(link.file_name)) from error
         finally:
             files.close(fd)
 
 
 def list_journal_links(store: Store) -> list[names.Link]:
     """The links to journals in this log's directory. Raises ``StorageError``."""
-    return parse_journal_links(store.list())
+    return parse_journal_links(store.list_entries())
 
 
 def parse_journal_links(listed: list[Listed]) -> list[names.Link]:
     """The links to journals among these entries of a directory."""
-    return [link for entry in listed if (link := names.parse_link(entry.name))]
+    return [link for entry in listed if (link := names.parse_journal_link_name(entry.name))]
 
 
 class Applied(NamedTuple):
@@ -136,7 +136,7 @@ def apply_journal_entries(
     ``whole``: raise ``DamageError`` for an entry behind its segment's end. It would hide that the segment is cut short.
     ``listed`` are the directory's entries, if the caller has them.
     """
-    before = {entry.name: entry.size for entry in listed or store.list()}
+    before = {entry.name: entry.size for entry in listed or store.list_entries()}
     sizes = dict(before)
     bases = [part.base for part in map(names.parse_segment_name, sizes) if part and part[1:] == (names.LOG, "")]
     # Only the last segment is safe from a compaction, which recovery may have to finish.
@@ -147,14 +147,14 @@ def apply_journal_entries(
     for link, found in sorted(readable, key=lambda pair: next((entry.position for entry in pair[1] if entry), 0)):
         entries = [entry for entry in found if entry is not None]
         if len(entries) < len(found):
-            store.warn(f"{store.path(link.name)} has torn or damaged entries")
+            store.record_warning(f"{store.file_path(link.file_name)} has torn or damaged entries")
         end = max([end, *(entry.end for entry in entries[-1:])])
         name = names.segment_stem(link.segment) + names.LOG
         fd = store.open_write(name)
         try:
             for position, data in merge_adjacent_entries(entries):
                 if whole and position > sizes[name]:
-                    path = store.path(name)
+                    path = store.file_path(name)
                     raise DamageError(f"{path} lacks the bytes from {sizes[name]} to {position}", path)
                 sizes[name] = max(sizes[name], position + store.write(fd, name, [data], position))
             if sync:
@@ -166,14 +166,14 @@ def apply_journal_entries(
 
 def save_synced_end(store: Store, applied: Applied) -> None:
     """Raise ``synced-end`` to the end of entries that are synced in their segments. Raises ``StorageError``."""
-    failure = store.read_decoded(names.FAILED, checkpoints.decode_failure)
+    failure = store.read_decoded(names.FAILED, checkpoints.decode_sync_failure)
     if failure is not None and failure.synced_end < applied.end:
         # The process whose sync failed had not synced yet what the process before it had left in the journal.
         marker = msgspec.structs.replace(failure, synced_end=applied.end)
-        store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
+        store.replace_file(names.FAILED, checkpoints.encode_json(marker), durable=True)
         store.sync_directory()
     if applied.end > (store.read_decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
-        store.replace(names.SYNCED_END, checkpoints.encode_synced_end(applied.end), durable=True)
+        store.replace_file(names.SYNCED_END, checkpoints.encode_synced_end(applied.end), durable=True)
         store.sync_directory()
 
 
@@ -187,7 +187,7 @@ def detach_from_journals(store: Store) -> None:
 def remove_journal_links(store: Store, links: Sequence[names.Link]) -> None:
     """Remove these links for good. Raises ``StorageError``."""
     for link in links:
-        store.unlink(link.name)
+        store.unlink(link.file_name)
     store.sync_directory()
 
 

@@ -15,7 +15,7 @@ import fastcrc
 
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
-from logeion.wire.markers import Marker, read_marker
+from logeion.wire.markers import Marker, read_txn_marker
 from logeion.wire.native import mypyc_attr
 
 from ..formats import index as indexes
@@ -141,14 +141,14 @@ class Segment:
         if self.torn:
             self._truncate_torn_write()
         try:
-            written = self._write(self.fd, buffers, self.size)
+            written = self._write_buffers(self.fd, buffers, self.size)
         except OSError as error:
             self.torn = True
             try:
                 self._truncate_torn_write()
             except StorageError:
                 pass  # the next append tries again before it writes
-            raise wrap_os_error(error, "append to", self.store.path(self.name + LOG)) from error
+            raise wrap_os_error(error, "append to", self.store.file_path(self.name + LOG)) from error
         self.size += written
         offsets: list[bytes] = []
         times: list[bytes] = []
@@ -175,7 +175,7 @@ class Segment:
         ):
             self.index_count += len(offsets)
 
-    def _write(self, fd: int, buffers: list[Data], at: int) -> int:
+    def _write_buffers(self, fd: int, buffers: list[Data], at: int) -> int:
         files = self.store.files
         directly: Callable[[int, Data, int], int] | None = files.write_directly
         if directly is not None and len(buffers) == 1:
@@ -193,7 +193,7 @@ class Segment:
 
     def _try_extend_index(self, fd: int, suffix: str, entries: list[bytes], at: int) -> bool:
         try:
-            self._write(fd, [b"".join(entries)], at)
+            self._write_buffers(fd, [b"".join(entries)], at)
         except OSError:
             # A start would take the last of the written entries for the newest, also behind a later one.
             with suppress(StorageError):
@@ -201,7 +201,7 @@ class Segment:
             return False
         return True
 
-    def seal(self) -> None:
+    def finalize_time_index(self) -> None:
         """Write the final entry of the time index, from which retention and lookups read the newest timestamp.
 
         Raises ``StorageError``: unlike the other entries this one must be there.
@@ -244,14 +244,14 @@ class Segment:
             try:
                 return self.store.files.modified_ms(fd)
             except OSError as error:
-                raise wrap_os_error(error, "look at", self.store.path(self.name + LOG)) from error
+                raise wrap_os_error(error, "look at", self.store.file_path(self.name + LOG)) from error
 
     def retention_timestamp_ms(self) -> int:
         """The time from which retention and compaction count: the newest timestamp, or the last write without one."""
         newest = self.max_timestamp_and_offset()[0]
         return newest if newest >= 0 else self.modified_ms()
 
-    def first_timestamp(self) -> int:
+    def first_batch_max_timestamp(self) -> int:
         """The newest timestamp of the first batch, from which a segment's age counts; -1 when it is empty."""
         if self._first_timestamp is None:
             for _position, header in self.walk_batches(0):
@@ -259,7 +259,7 @@ class Segment:
                 break
         return -1 if self._first_timestamp is None else self._first_timestamp
 
-    def floor_position(self, offset: int) -> int:
+    def index_floor_position(self, offset: int) -> int:
         """Where to begin to look for ``offset``: the start of a batch at or before it, by the index; 0 without one."""
         if not self.index_count:
             return 0
@@ -276,7 +276,7 @@ class Segment:
         """The batches from ``position``, which is the start of one; raises ``StorageError`` where they are damaged."""
         with self.open_for_reading() as fd:
             walk = Walk(self.store.files, fd, position, self.size, next_offset=self.base, check_from=check_from)
-            path = self.store.path(self.name + LOG)
+            path = self.store.file_path(self.name + LOG)
             try:
                 yield from walk
             except OSError as error:
@@ -288,19 +288,19 @@ class Segment:
         """Position and header of the batch that holds ``offset``, or of the first one after it; None past the end."""
         start = 0
         try:
-            start = self.floor_position(offset)
+            start = self.index_floor_position(offset)
             return self._scan_to_offset(start, offset)
         except StorageError as error:
             if start == 0 and error.path.suffix == LOG:
                 raise
             # The index cannot be read or points to a wrong place: search the log file from its beginning.
-            self.store.warn(str(error))
+            self.store.record_warning(str(error))
             return self._scan_to_offset(0, offset)
 
     def _scan_to_offset(self, start: int, offset: int) -> tuple[int, BatchHeader] | None:
         for position, header in self.walk_batches(start):
             if position == start and start and header.base_offset > offset:
-                path = self.store.path(self.name + INDEX)
+                path = self.store.file_path(self.name + INDEX)
                 raise StorageError(f"{path} points past offset {offset}", path)
             if header.last_offset >= offset:
                 return position, header
@@ -314,20 +314,20 @@ class Segment:
             return self._pread(fd, suffix, size, position)
 
     def read_marker_at(self, position: int, header: BatchHeader) -> Marker | None:
-        """The marker in the control batch at this position, see ``read_marker``. Raises ``StorageError``."""
+        """The marker in the control batch at this position, see ``read_txn_marker``. Raises ``StorageError``."""
         data = self.read(position, header.size)
         try:
             verify_crc(data, header)
-            return read_marker(data, header)
+            return read_txn_marker(data, header)
         except CorruptMessageError as error:
-            path = self.store.path(self.name + LOG)
+            path = self.store.file_path(self.name + LOG)
             raise DamageError(f"{path} is damaged at byte {position}: {error}", path) from error
 
     def _pread(self, fd: int, suffix: str, size: int, at: int) -> bytes:
         try:
             return self.store.files.read_exactly(fd, size, at)
         except OSError as error:
-            raise wrap_os_error(error, "read", self.store.path(self.name + suffix)) from error
+            raise wrap_os_error(error, "read", self.store.file_path(self.name + suffix)) from error
 
     # Indexes ---------------------------------------------------------------------------------------------------------
 
@@ -415,14 +415,14 @@ class Segment:
                         on_batch(header)
                     builder.add_batch(header.last_offset, position, header.size, header.max_timestamp)
             except OSError as error:
-                raise wrap_os_error(error, "read", self.store.path(self.name + LOG)) from error
+                raise wrap_os_error(error, "read", self.store.file_path(self.name + LOG)) from error
         if is_damage is not None and is_damage(walk):
             return walk  # no crash explains this, and a repair needs the old index to find the batches behind it
-        builder.finish()
+        builder.add_final_time_entry()
         was_open = self.fd >= 0
         self.close()
-        self.store.replace(self.name + TIME_INDEX, bytes(builder.times), durable=True)
-        self.store.replace(self.name + INDEX, bytes(builder.offsets), durable=True)
+        self.store.replace_file(self.name + TIME_INDEX, bytes(builder.times), durable=True)
+        self.store.replace_file(self.name + INDEX, bytes(builder.offsets), durable=True)
         self.adopt_index_state(builder)
         if was_open:
             self.open_for_append()

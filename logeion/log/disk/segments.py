@@ -52,7 +52,7 @@ class Segments:
         self._half_made: Segment | None = None
 
     @property
-    def local_start(self) -> int:
+    def local_start_offset(self) -> int:
         """The first offset that can be read from the segments."""
         return self.start if self.floor < self.start else self.floor
 
@@ -61,13 +61,13 @@ class Segments:
         number = self.by_base.bisect_right(segment.base)
         return int(self.by_base.peekitem(number)[0]) if number < len(self.by_base) else self.end
 
-    def position_of(self, offset: int) -> tuple[int, int]:
-        """See ``Log.position_of``."""
+    def segment_and_position_of(self, offset: int) -> tuple[int, int]:
+        """See ``Log.segment_and_position_of``."""
         self.ownership.check_current_thread()
         if offset == self.end:
             return self.active.base, self.active.size
-        if not self.local_start <= offset < self.end:
-            raise OffsetOutOfRangeError(f"offset {offset} is not in {self.local_start}..{self.end}")
+        if not self.local_start_offset <= offset < self.end:
+            raise OffsetOutOfRangeError(f"offset {offset} is not in {self.local_start_offset}..{self.end}")
         for number in range(self.by_base.bisect_right(offset) - 1, len(self.by_base)):
             segment = self.by_base.peekitem(number)[1]
             found = segment.locate_batch(offset)
@@ -143,11 +143,11 @@ class Segments:
         """Let the log have these offsets. The caller sees to the files."""
         self.start, self.end = start, end
 
-    def drop_first(self) -> Segment:
+    def drop_oldest_segment(self) -> Segment:
         """Put the oldest segment aside; returns it."""
         return self._drop_segment(0)
 
-    def drop_last(self) -> Segment:
+    def drop_newest_segment(self) -> Segment:
         """Put the newest segment aside; the one before it becomes active, but is not opened. Returns the old one."""
         dropped = self._drop_segment(-1)
         if self.by_base:
@@ -166,12 +166,12 @@ class Segments:
         self._mark_files_deleted(segment)
         return segment
 
-    def truncate_active(self, position: int, last_offset: int) -> None:
+    def truncate_active_segment(self, position: int, last_offset: int) -> None:
         """Cut the active segment, which must be open, and its indexes to ``position`` bytes."""
         self.size -= self.active.size - position
         self.active.truncate(position, last_offset)
 
-    def replace(self, group: Sequence[Segment], new: Segment) -> None:
+    def replace_segments(self, group: Sequence[Segment], new: Segment) -> None:
         """Let ``new`` stand for a group of neighbours whose files it has replaced."""
         for segment in group:
             segment.close()
@@ -187,17 +187,17 @@ class Segments:
     def _mark_files_deleted(self, segment: Segment) -> None:
         for suffix in names.SEGMENT_FILES:
             if self.store.rename_with_suffix(segment.name + suffix, names.DELETED):
-                self.remove_later(segment.name + suffix + names.DELETED)
+                self.schedule_file_deletion(segment.name + suffix + names.DELETED)
         if segment.abort_count is not None:
             # A power cut must not bring records back without the entries that say they were aborted.
             self.store.sync_directory()
             self.store.unlink(segment.name + names.TXN_INDEX)
 
-    def remove_later(self, name: str) -> None:
+    def schedule_file_deletion(self, name: str) -> None:
         """Remove the file ``file.delete.delay.ms`` after the next ``purge_deleted_files``: readers may have it open."""
         self._aside.append((None, name))
 
-    def purge_is_due(self, now_ms: int) -> bool:
+    def is_file_purge_due(self, now_ms: int) -> bool:
         """Whether ``purge_deleted_files`` would remove a file, or set its time."""
         return any(deadline is None or deadline <= now_ms for deadline, _ in self._aside)
 

@@ -34,7 +34,7 @@ def is_disk_full(error: StorageError) -> bool:
     return isinstance(cause, OSError) and cause.errno in FULL
 
 
-def is_out_of_files(error: StorageError) -> bool:
+def is_out_of_descriptors(error: StorageError) -> bool:
     """Whether a file could not be opened for lack of descriptors: the device was not even asked."""
     cause = error.__cause__
     return isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE)
@@ -71,17 +71,17 @@ class Store:
         self.is_blank: bool = False
         self.warnings: list[str] = []
 
-    def warn(self, message: str) -> None:
+    def record_warning(self, message: str) -> None:
         """Remember a warning about a fault that could be tolerated; the last twenty are kept."""
         if message not in self.warnings:
             self.warnings[:] = [*self.warnings[-19:], message]
 
-    def path(self, name: str) -> str:
+    def file_path(self, name: str) -> str:
         """The full path of a file in this directory."""
         return f"{self.directory}/{name}"
 
     @property
-    def parent(self) -> str:
+    def parent_directory(self) -> str:
         """The directory that has this one."""
         return self.directory.rpartition("/")[0] or "."
 
@@ -95,7 +95,7 @@ class Store:
             return True
         return bool(point.mount_id) and self.mount_id() not in ("", point.mount_id)
 
-    def list(self) -> list[Entry]:
+    def list_entries(self) -> list_entries[Entry]:
         """The directory's entries, sorted by name."""
         if self.is_blank:
             return []
@@ -107,7 +107,7 @@ class Store:
     def sizes_by_base_offset(self, kind: str) -> dict[int, int]:
         """The sizes of the segments' files of one kind, such as ``.log``, by ascending base offset."""
         found: dict[int, int] = {}
-        for entry in self.list():
+        for entry in self.list_entries():
             if (parts := parse_segment_name(entry.name)) is not None and parts.kind == kind and not parts.state:
                 found[parts.base] = entry.size
         return found
@@ -115,9 +115,9 @@ class Store:
     def open_read(self, name: str) -> int:
         """A descriptor for reading."""
         try:
-            return self.files.open(self.path(name), os.O_RDONLY)
+            return self.files.open(self.file_path(name), os.O_RDONLY)
         except OSError as error:
-            raise wrap_os_error(error, "open", self.path(name)) from error
+            raise wrap_os_error(error, "open", self.file_path(name)) from error
 
     @contextmanager
     def open_for_reading(self, name: str) -> Iterator[int]:
@@ -135,65 +135,65 @@ class Store:
         """A descriptor for reading and writing; ``empty`` truncates the file."""
         flags = os.O_RDWR | (os.O_CREAT if create else 0) | (os.O_TRUNC if empty else 0)
         try:
-            fd = self.files.open(self.path(name), flags)
+            fd = self.files.open(self.file_path(name), flags)
         except OSError as error:
-            raise wrap_os_error(error, "open", self.path(name)) from error
+            raise wrap_os_error(error, "open", self.file_path(name)) from error
         if create:
             self.names_dirty = True
         return fd
 
-    def read(self, name: str, limit: int) -> bytes | None:
+    def read_small_file(self, name: str, limit: int) -> bytes | None:
         """A small file's bytes; None when there is none."""
         if self.is_blank:
             return None
         try:
-            return self.files.read_file(self.path(name), limit)
+            return self.files.read_file(self.file_path(name), limit)
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise wrap_os_error(error, "read", self.path(name)) from error
+            raise wrap_os_error(error, "read", self.file_path(name)) from error
 
     def read_decoded(self, name: str, decode: Callable[[bytes], T], limit: int = 1 << 20) -> T | None:
         """What a small file says; None when there is none, or when it is malformed."""
-        data = self.read(name, limit)
+        data = self.read_small_file(name, limit)
         try:
             return None if data is None else decode(data)
         except MalformedError:
             return None
 
-    def replace(self, name: str, data: bytes, *, durable: bool) -> None:
+    def replace_file(self, name: str, data: bytes, *, durable: bool) -> None:
         """Put a small file in place of the old one, in one step."""
         try:
-            self.files.replace_file(self.path(name), data, durable=durable)
+            self.files.replace_file(self.file_path(name), data, durable=durable)
         except OSError as error:
-            raise wrap_os_error(error, "write", self.path(name)) from error
+            raise wrap_os_error(error, "write", self.file_path(name)) from error
         self.names_dirty = True
 
     def rename(self, name: str, new_name: str) -> None:
         """Rename a file; one that already has the new name is replaced."""
         try:
-            self.files.rename(self.path(name), self.path(new_name))
+            self.files.rename(self.file_path(name), self.file_path(new_name))
         except OSError as error:
-            raise wrap_os_error(error, "rename", self.path(name)) from error
+            raise wrap_os_error(error, "rename", self.file_path(name)) from error
         self.names_dirty = True
 
     def rename_with_suffix(self, name: str, suffix: str) -> bool:
         """Rename by adding a suffix; False when there was no such file."""
         try:
-            self.files.rename(self.path(name), self.path(name + suffix))
+            self.files.rename(self.file_path(name), self.file_path(name + suffix))
         except FileNotFoundError:
             return False
         except OSError as error:
-            raise wrap_os_error(error, "rename", self.path(name)) from error
+            raise wrap_os_error(error, "rename", self.file_path(name)) from error
         self.names_dirty = True
         return True
 
     def link(self, name: str, new_name: str) -> None:
         """A second name for the same file."""
         try:
-            self.files.link(self.path(name), self.path(new_name))
+            self.files.link(self.file_path(name), self.file_path(new_name))
         except OSError as error:
-            raise wrap_os_error(error, "link", self.path(name)) from error
+            raise wrap_os_error(error, "link", self.file_path(name)) from error
         self.names_dirty = True
 
     def hard_link_into(self, names: Sequence[str], directory: str) -> None:
@@ -204,35 +204,37 @@ class Store:
         """
         try:
             files = self.files
-            kept = [name for name in (METADATA, *names) if files.exists(self.path(name))]
+            kept = [name for name in (METADATA, *names) if files.exists(self.file_path(name))]
             places = chain([directory], (f"{directory}/{number}" for number in count(2)))
             place = next(place for place in places if not any(self._is_name_taken(place, name) for name in kept))
             files.mkdir(place)
             for name in kept:
                 if not files.exists(f"{place}/{name}"):
-                    files.link(self.path(name), f"{place}/{name}")
-            for changed in dict.fromkeys((place, directory, self.parent)):
+                    files.link(self.file_path(name), f"{place}/{name}")
+            for changed in dict.fromkeys((place, directory, self.parent_directory)):
                 files.sync_dir(changed)
         except OSError as error:
             raise wrap_os_error(error, "keep files in", directory) from error
 
     def _is_name_taken(self, directory: str, name: str) -> bool:
         files, there = self.files, f"{directory}/{name}"
-        return files.exists(there) and files.identity_at(there) != files.identity_at(self.path(name))
+        return files.exists(there) and files.device_and_inode_at(there) != files.device_and_inode_at(
+            self.file_path(name)
+        )
 
     def unlink(self, name: str) -> None:
         """Remove a name; one that is gone already is fine."""
         try:
-            self.files.unlink(self.path(name))
+            self.files.unlink(self.file_path(name))
         except FileNotFoundError:
             return
         except OSError as error:
-            raise wrap_os_error(error, "remove", self.path(name)) from error
+            raise wrap_os_error(error, "remove", self.file_path(name)) from error
         self.names_dirty = True
 
     def sync_directory(self) -> None:
         """Sync the directory, so that files stay created, renamed and removed after a host crash."""
-        for directory in (self.directory, self.parent) if self.is_new else (self.directory,):
+        for directory in (self.directory, self.parent_directory) if self.is_new else (self.directory,):
             try:
                 self.files.sync_dir(directory)
             except OSError as error:
@@ -244,18 +246,18 @@ class Store:
         try:
             return self.files.write_all(fd, buffers, at)
         except OSError as error:
-            raise wrap_os_error(error, "write", self.path(name)) from error
+            raise wrap_os_error(error, "write", self.file_path(name)) from error
 
     def truncate(self, fd: int, name: str, size: int) -> None:
         """Shorten an open file."""
         try:
             self.files.ftruncate(fd, size)
         except OSError as error:
-            raise wrap_os_error(error, "cut", self.path(name)) from error
+            raise wrap_os_error(error, "cut", self.file_path(name)) from error
 
     def sync(self, fd: int, name: str) -> None:
         """Sync an open file. If this fails for log data, the caller must fence the log."""
         try:
             self.files.fdatasync(fd)
         except OSError as error:
-            raise wrap_os_error(error, "sync", self.path(name)) from error
+            raise wrap_os_error(error, "sync", self.file_path(name)) from error

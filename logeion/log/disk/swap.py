@@ -9,7 +9,7 @@ from .store import DamageError, Store
 from .walk import Walk
 
 
-def finish_swap(store: Store, base: int, last: int | None = None) -> None:
+def finish_segment_swap(store: Store, base: int, last: int | None = None) -> None:
     """Steps 2 and 3 of a swap (see ``compaction``), safe to repeat. Raises ``StorageError``.
 
     ``last`` is the new segment's last offset; a start, which does not know it, reads it from the file.
@@ -17,12 +17,12 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
     name = names.segment_stem(base)
     swap = name + names.LOG + names.SWAP
     if last is None:
-        last = _last_offset(store, base, swap)
+        last = _last_offset_in_swap_file(store, base, swap)
     store.unlink(name + names.LOG + names.CLEANED)
     store.link(swap, name + names.LOG + names.CLEANED)
     store.rename(name + names.LOG + names.CLEANED, name + names.LOG)
     for suffix in (names.INDEX, names.TIME_INDEX):
-        if store.files.exists(store.path(name + suffix + names.SWAP)):
+        if store.files.exists(store.file_path(name + suffix + names.SWAP)):
             store.rename(name + suffix + names.SWAP, name + suffix)
     # An index of aborted transactions goes after its records, for readers' sake: see ``LogView.aborted_transactions``.
     store.unlink(name + names.TXN_INDEX)
@@ -32,7 +32,7 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
 
 def remove_replaced_segments(store: Store, base: int, last: int) -> None:
     """Remove the old segments that begin within this new one, for good. Raises ``StorageError``."""
-    for entry in store.list():
+    for entry in store.list_entries():
         parts = names.parse_segment_name(entry.name)
         if (
             parts is not None
@@ -44,7 +44,7 @@ def remove_replaced_segments(store: Store, base: int, last: int) -> None:
     store.sync_directory()
 
 
-def _last_offset(store: Store, base: int, swap: str) -> int:
+def _last_offset_in_swap_file(store: Store, base: int, swap: str) -> int:
     fd = store.open_read(swap)
     try:
         walk = Walk(store.files, fd, 0, store.files.size(fd), next_offset=base)
@@ -55,7 +55,7 @@ def _last_offset(store: Store, base: int, swap: str) -> int:
             raise CorruptMessageError(walk.fault)
         return last
     except (OSError, CorruptMessageError) as error:
-        path = store.path(swap)
+        path = store.file_path(swap)
         raise DamageError(f"cannot read {path}: {error}", path) from error
     finally:
         store.files.close(fd)

@@ -39,12 +39,12 @@ class SyncHandle:
         """Include these files of the segment. Raises ``StorageError`` if a file cannot be opened."""
         kept = (segment.fd, segment.index_fd, segment.time_fd)
         for suffix, fd in zip(suffixes, kept, strict=False):
-            self.add_file(segment.store.path(segment.name + suffix), fd)
+            self.add_file(segment.store.file_path(segment.name + suffix), fd)
 
     def add_file(self, path: str, fd: int = -1) -> None:
         """Include this file, which may be open as ``fd``. Raises ``StorageError`` if the file cannot be opened."""
         try:
-            own = self._files.duplicate(fd) if fd >= 0 else self._files.open(path, os.O_RDONLY)
+            own = self._files.duplicate_descriptor(fd) if fd >= 0 else self._files.open(path, os.O_RDONLY)
         except OSError as error:
             raise wrap_os_error(error, "open", path) from error
         self._descriptors.append((own, path))
@@ -69,13 +69,13 @@ class SyncHandle:
                 except OSError as error:
                     raise wrap_os_error(error, "sync", directory) from error
         finally:
-            self.discard()
+            self.close_without_sync()
 
     def check_writeback_errors(self) -> None:
         """Take note that the whole file system was synced since the handle was made. Raises the ``StorageError`` that
         ``run`` would have raised.
 
-        The caller then calls ``discard`` in the log's own thread: each system call of another thread stops the loop.
+        The caller then calls ``close_without_sync`` in the log's own thread: each system call of another thread stops the loop.
         """
         self._for_each_descriptor(self._files.check_writeback_error)
 
@@ -88,7 +88,7 @@ class SyncHandle:
                     raise wrap_os_error(error, "sync", path) from error
                 self.point_error = wrap_os_error(error, "sync", path)
 
-    def discard(self) -> None:
+    def close_without_sync(self) -> None:
         """Close the descriptors without syncing."""
         while self._descriptors:
             self._files.close(self._descriptors.pop()[0])

@@ -95,7 +95,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         return cls(epoch=epoch, high_watermark=high_watermark, log_start=log_start, floor=floor[0] if floor else -1)
 
 
-def encode_state(epoch: int, high_watermark: int, log_start: int, floor: int) -> bytes:
+def encode_partition_state(epoch: int, high_watermark: int, log_start: int, floor: int) -> bytes:
     """The bytes of ``partition-state``: of fixed size, with a CRC-32C at the end."""
     if floor < 0:
         body = _STATE.pack(1, epoch, high_watermark, log_start)
@@ -146,7 +146,7 @@ def decode_clean_shutdown(data: bytes) -> CleanShutdown:
         raise MalformedError(f"not a clean shutdown marker: {error}") from None
 
 
-def decode_failure(data: bytes) -> Failure:
+def decode_sync_failure(data: bytes) -> Failure:
     """The marker of a failed sync. Never raises: a torn marker still says that a sync failed."""
     try:
         return msgspec.json.decode(data, type=Failure)
@@ -181,12 +181,12 @@ def decode_topic_id(data: bytes) -> str:
     return raw.hex()
 
 
-def encode_offset(offset: int) -> bytes:
+def encode_offset_checkpoint(offset: int) -> bytes:
     """A checkpoint that holds one offset: Kafka's version line, then the offset."""
     return f"0\n{offset}\n".encode("ascii")
 
 
-def decode_offset(data: bytes) -> int:
+def decode_offset_checkpoint(data: bytes) -> int:
     """The offset in a checkpoint of one offset; raises ``MalformedError``."""
     lines = data.split()
     if len(lines) != 2 or lines[0] != b"0" or not lines[1].isdigit() or len(lines[1]) > 19:

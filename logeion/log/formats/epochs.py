@@ -29,11 +29,11 @@ class EpochCache:
         self.entries: list[tuple[int, int]] = list(entries or [])
 
     @property
-    def latest(self) -> int:
+    def latest_epoch(self) -> int:
         """The newest epoch, -1 when there is none."""
         return self.entries[-1][0] if self.entries else UNKNOWN
 
-    def assign(self, epoch: int, start: int) -> bool:
+    def record_epoch_start(self, epoch: int, start: int) -> bool:
         """Note that ``epoch`` begins at ``start``; returns whether anything changed.
 
         Entries of the same or a higher epoch, or of the same or a higher offset, are removed: the log has no record of

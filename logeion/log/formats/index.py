@@ -93,7 +93,7 @@ class IndexBuilder:
             self.since = 0
         self.since += size
 
-    def finish(self) -> None:
+    def add_final_time_entry(self) -> None:
         """Add the final time entry that each sealed segment has."""
         self._add_time_entry()
 

@@ -88,7 +88,7 @@ class Link(NamedTuple):
     number: int
 
     @property
-    def name(self) -> str:
+    def file_name(self) -> str:
         return f"{segment_stem(self.segment)}{LOG}.{self.mark.hex()}-{self.number}.journal"
 
 
@@ -113,7 +113,7 @@ def parse_segment_name(name: str) -> SegmentName | None:
     return SegmentName(int(match[1]), match[2], match[3] or "")
 
 
-def parse_link(name: str) -> Link | None:
+def parse_journal_link_name(name: str) -> Link | None:
     """The link to a journal that has this name; None for any other name."""
     match = _LINK.fullmatch(name)
     return None if match is None else Link(int(match[1]), bytes.fromhex(match[2]), int(match[3]))
@@ -121,7 +121,7 @@ def parse_link(name: str) -> Link | None:
 
 def is_known_file(name: str) -> bool:
     """Whether a file that belongs to no segment is one that Logeion or Kafka writes."""
-    return name in SINGLE or _METADATA_SNAPSHOT.fullmatch(name) is not None or parse_link(name) is not None
+    return name in SINGLE or _METADATA_SNAPSHOT.fullmatch(name) is not None or parse_journal_link_name(name) is not None
 
 
 def looks_like_segment(name: str) -> bool:

@@ -37,10 +37,10 @@ def find_offset_by_timestamp(log: Log, timestamp: int) -> Steps[Found | None]:
     grow, rest, lose old records and be compacted. Raises ``StorageError``.
     """
     if timestamp == LATEST:
-        return log.high_watermark, -1, log.epochs.epoch_at(log.high_watermark)
+        return log.high_watermark, -1, log.leader_epoch_cache.epoch_at(log.high_watermark)
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
-        start = log.start_offset if timestamp == EARLIEST else log.local_start
-        return start, -1, log.epochs.epoch_at(start)
+        start = log.start_offset if timestamp == EARLIEST else log.local_start_offset
+        return start, -1, log.leader_epoch_cache.epoch_at(start)
     if timestamp == MAX_TIMESTAMP:
         return (yield from _find_max_timestamp(log))
     return None if timestamp < 0 else (yield from _find_first_record_since(log, timestamp))
@@ -52,7 +52,7 @@ def timestamp_at_offset(log: Log, offset: int) -> int:
     Only headers are read. So the result is the batch's newest timestamp.
     """
     log.segment_files.ownership.check_current_thread()
-    for batch in islice(_batches_since(log, 0, offset), HEADERS):
+    for batch in islice(_batches_since_timestamp(log, 0, offset), HEADERS):
         if batch is not None and not batch[2].is_control:
             return batch[2].max_timestamp
     return -1
@@ -74,7 +74,7 @@ def _find_max_timestamp(log: Log) -> Steps[Found | None]:
 
 def _scan_for_max_timestamp(log: Log) -> Steps[Found | None]:
     newest, offset = -1, 0
-    for batch in _batches_since(log, 0, 0):
+    for batch in _batches_since_timestamp(log, 0, 0):
         if batch is not None and batch[2].max_timestamp > newest:
             newest, offset = batch[2].max_timestamp, batch[2].base_offset
         yield None
@@ -83,7 +83,7 @@ def _scan_for_max_timestamp(log: Log) -> Steps[Found | None]:
 
 def _find_first_record_since(log: Log, timestamp: int, begin: int = 0) -> Steps[Found | None]:
     """The first committed record that is not older, in the batches from offset ``begin`` on."""
-    for batch in _batches_since(log, timestamp, begin):
+    for batch in _batches_since_timestamp(log, timestamp, begin):
         if batch is not None:
             data, header = read_batch(*batch), batch[2]
             try:
@@ -101,16 +101,18 @@ def _find_first_record_since(log: Log, timestamp: int, begin: int = 0) -> Steps[
     return None
 
 
-def _batches_since(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, int, BatchHeader] | None]:
+def _batches_since_timestamp(
+    log: Log, timestamp: int, offset: int
+) -> Iterator[tuple[Segment, int, BatchHeader] | None]:
     """The committed batches from ``offset`` on that have a record that is not older; None after other work.
 
     The log may change between two items, so no file stays open, and a segment that was replaced is found again.
     """
     end = log.high_watermark
-    while (offset := max(offset, log.local_start)) < end:
+    while (offset := max(offset, log.local_start_offset)) < end:
         segment = log.segments.peekitem(max(log.segments.bisect_right(offset) - 1, 0))[1]
         after = end if segment is log.active_segment else log.segment_files.end_offset_of(segment)
-        for position, header in _candidate_headers(segment, timestamp, offset):
+        for position, header in _headers_from_timestamp(segment, timestamp, offset):
             if header.base_offset >= end:
                 return
             # A batch that compaction has emptied keeps its time, but holds no record to be found.
@@ -123,7 +125,7 @@ def _batches_since(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segm
             yield None
 
 
-def _candidate_headers(segment: Segment, timestamp: int, begin: int) -> Iterator[tuple[int, BatchHeader]]:
+def _headers_from_timestamp(segment: Segment, timestamp: int, begin: int) -> Iterator[tuple[int, BatchHeader]]:
     if segment.max_timestamp_and_offset()[0] < timestamp:
         return
     if segment.time_count:
@@ -163,5 +165,5 @@ def check_batch_crc(segment: Segment, position: int, header: BatchHeader, data: 
     try:
         verify_crc(data, header)
     except CorruptMessageError as error:
-        path = segment.store.path(segment.name + LOG)
+        path = segment.store.file_path(segment.name + LOG)
         raise DamageError(f"{path} is damaged at byte {position}: {error}", path) from error

@@ -85,7 +85,7 @@ class RecordsEnd:
         segment = log.segments.peekitem(number)[1]
         if not may_read(segment, INDEX, 0, segment.index_count * OFFSET_ENTRY.size):
             return HEADERS
-        start = segment.floor_position(end - 1)
+        start = segment.index_floor_position(end - 1)
         if not may_read(segment, LOG, start, min(STEP_BYTES, segment.size - start)):
             return HEADERS
         batches = list(islice(takewhile(lambda item: item[1].base_offset < end, segment.walk_batches(start)), HEADERS))

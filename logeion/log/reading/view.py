@@ -42,7 +42,7 @@ class Descriptor:
         self.fd: int = files.open(path, os.O_RDONLY)
         self._users = 1
         try:
-            self.identity: tuple[int, int] = files.identity(self.fd)
+            self.identity: tuple[int, int] = files.device_and_inode(self.fd)
         except OSError:
             self.release()
             raise
@@ -113,12 +113,12 @@ class Descriptors:
     def __len__(self) -> int:
         return len(self._open)
 
-    def get(self, path: str) -> Descriptor:
+    def get_or_open(self, path: str) -> Descriptor:
         """The file that has this name now, opened if need be. Raises ``OSError``, mostly ``FileNotFoundError``."""
         known = self._open.get(path)
         if known is not None:
             try:
-                current = self.files.identity_at(path)
+                current = self.files.device_and_inode_at(path)
             except OSError:
                 self.evict(path)
                 raise
@@ -130,10 +130,10 @@ class Descriptors:
         self._open[path] = descriptor
         while len(self._open) > self.limit:
             self._open.popitem(last=False)[1].release()
-        self._schedule_sweep()
+        self._schedule_stale_file_eviction()
         return descriptor
 
-    def _schedule_sweep(self) -> None:
+    def _schedule_stale_file_eviction(self) -> None:
         if self._later is not None and self._open and not self._sweep_due:
             self._sweep_due = True
             self._later(SWEEP_S, self._evict_stale_files)
@@ -141,11 +141,11 @@ class Descriptors:
     def _evict_stale_files(self) -> None:
         for path, known in list(self._open.items()):
             with contextlib.suppress(OSError):
-                if self.files.identity_at(path) == known.identity:
+                if self.files.device_and_inode_at(path) == known.identity:
                     continue
             self.evict(path)
         self._sweep_due = False
-        self._schedule_sweep()
+        self._schedule_stale_file_eviction()
 
     def evict(self, path: str) -> None:
         """Drop one file from the cache."""
@@ -175,7 +175,7 @@ class LogView:
         self._files = self._descriptors.files
         self._bases: SortedList[int] = SortedList()
 
-    def slice(
+    def locate_batches(
         self, offset: int, max_bytes: int, *, end_segment: int, end_position: int, log_start: int = 0
     ) -> ByteRange | None:
         """The batches from the one that holds ``offset`` on: at most ``max_bytes``, but at least one whole batch.
@@ -205,7 +205,7 @@ class LogView:
         """
         path = f"{self.directory}/{segment_stem(segment)}{LOG}"
         try:
-            log = self._descriptors.get(path)
+            log = self._descriptors.get_or_open(path)
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -215,10 +215,10 @@ class LogView:
         log.retain()
         return ByteRange(log, position, size, first, segment)
 
-    def read(self, segment: int, position: int, size: int) -> bytes:
-        """These bytes of a segment, unchecked. After an error there are fewer or none; ``slice`` reports the error."""
+    def read_segment_bytes(self, segment: int, position: int, size: int) -> bytes:
+        """These bytes of a segment, unchecked. After an error there are fewer or none; ``locate_batches`` reports the error."""
         try:
-            return self._descriptors.get(f"{self.directory}/{segment_stem(segment)}{LOG}").read(size, position)
+            return self._descriptors.get_or_open(f"{self.directory}/{segment_stem(segment)}{LOG}").read(size, position)
         except OSError:
             return b""
 
@@ -242,7 +242,7 @@ class LogView:
                     found.append(entry)
                 if entry.stable_offset >= end:
                     break
-            if self._files.identity_at(path) != piece.file.identity:
+            if self._files.device_and_inode_at(path) != piece.file.identity:
                 return None
         except FileNotFoundError:
             return None
@@ -250,7 +250,7 @@ class LogView:
             raise wrap_os_error(error, "read the aborted transactions of", path) from error
         return sorted(found, key=lambda entry: entry.first_offset)
 
-    def check_gap(self, start: int, end: int) -> None:
+    def check_gap_is_from_compaction(self, start: int, end: int) -> None:
         """Raises ``StorageError``, unless a compaction may have removed the records from ``start`` to ``end``."""
         if end > gaps.gapless_from_offset(Store(self._files, self.directory), compact=False):
             self._refresh_segment_list()  # a repair may have brought a segment back
@@ -267,7 +267,7 @@ class LogView:
         """The entries of all indexes from the slice's first offset on."""
         for base in self._bases.irange(piece.segment, last_abort):
             try:
-                index = self._descriptors.get(f"{self.directory}/{segment_stem(base)}{TXN_INDEX}")
+                index = self._descriptors.get_or_open(f"{self.directory}/{segment_stem(base)}{TXN_INDEX}")
             except FileNotFoundError:
                 continue
             count = self._files.size(index.fd) // txn_index.ENTRY.size
@@ -302,7 +302,7 @@ class LogView:
                 return None
             path = f"{self.directory}/{segment_stem(base)}{LOG}"
             try:
-                log = self._descriptors.get(path)
+                log = self._descriptors.get_or_open(path)
                 limit = self._files.size(log.fd)
                 if base == end_segment:
                     limit = min(limit, end_position)
@@ -359,7 +359,7 @@ class LogView:
         An index that is missing or cannot be read only makes the search longer.
         """
         try:
-            descriptor = self._descriptors.get(f"{self.directory}/{segment_stem(base)}{INDEX}")
+            descriptor = self._descriptors.get_or_open(f"{self.directory}/{segment_stem(base)}{INDEX}")
             count = self._files.size(descriptor.fd) // indexes.OFFSET_ENTRY.size
             if not count:
                 return 0, 0

@@ -20,7 +20,7 @@ from ..disk import gaps, redo, tier_file
 from ..disk.files import Data
 from ..disk.segment import Segment
 from ..disk.store import DamageError, Store
-from ..disk.swap import finish_swap, remove_replaced_segments
+from ..disk.swap import finish_segment_swap, remove_replaced_segments
 from ..formats import checkpoints, names
 from ..formats.epochs import UNKNOWN
 from ..restart.durability import rewrite_for_next_sync
@@ -79,25 +79,25 @@ class Patch:
         at_end = self._hole.stop >= self._survey.segment_size(self._hole.segment)
         if at_end and self._size and self._size + len(batch) > self._survey.config.segment_bytes:
             self._sync_and_close_draft()
-            self._open_draft(offset)
-        self._write(batch)
+            self._open_draft_segment(offset)
+        self._write_to_draft(batch)
 
     def _start_draft_if_needed(self) -> None:
         if not self.bases:
-            self._open_draft(self._hole.segment)
+            self._open_draft_segment(self._hole.segment)
             self._copy_from_old_segment(0, self._hole.position)
 
-    def _open_draft(self, base: int) -> None:
+    def _open_draft_segment(self, base: int) -> None:
         self.bases.append(base)
         self._fd, self._size = self._store.open_write(_draft_file_name(base), create=True, empty=True), 0
 
-    def _write(self, data: Data) -> None:
+    def _write_to_draft(self, data: Data) -> None:
         self._size += self._store.write(self._fd, _draft_file_name(self.bases[-1]), [data], self._size)
 
     def _copy_from_old_segment(self, position: int, stop: int) -> None:
         old = Segment(self._store, self._hole.segment)
         while position < stop and (data := old.read(position, min(STEP_BYTES, stop - position))):
-            self._write(data)
+            self._write_to_draft(data)
             position += len(data)
 
     def _sync_and_close_draft(self) -> None:
@@ -105,7 +105,7 @@ class Patch:
         self._store.files.close(self._fd)
         self._fd = -1
 
-    def commit(self) -> None:
+    def install_draft_segments(self) -> None:
         """Put the new files in place. Later holes of the segment must have been filled before, or never."""
         store, hole = self._store, self._hole
         self._start_draft_if_needed()
@@ -113,14 +113,14 @@ class Patch:
             self._copy_from_old_segment(hole.stop, LONG_MAX)
         self._sync_and_close_draft()
         if self._sparse:
-            gaps.allow_below(store, self.offset, self._survey.certain)
+            gaps.allow_gaps_below(store, self.offset, self._survey.certain)
         for base in reversed(self.bases):
             store.rename(_draft_file_name(base), names.segment_stem(base) + names.LOG)
         if self._other_epochs:
             store.unlink(names.EPOCHS)  # the next start reads them from the batches
         store.sync_directory()
 
-    def discard(self) -> None:
+    def discard_draft_segments(self) -> None:
         """Remove what was not put in place."""
         if self._fd >= 0:
             self._store.files.close(self._fd)
@@ -135,19 +135,19 @@ def _draft_file_name(base: int) -> str:
 
 def begin_repair(store: Store, config: LogConfig, cause: str) -> None:
     """Mark the log as damaged, apply its journal, and undo what would mislead a scrub. The caller has the lock."""
-    if not store.files.exists(store.path(names.DAMAGED)):
-        store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
+    if not store.files.exists(store.file_path(names.DAMAGED)):
+        store.replace_file(names.DAMAGED, cause.encode() + b"\n", durable=True)
         store.sync_directory()
-    tier_file.finish_reset(store, tier_file.read(store))
+    tier_file.finish_tiered_log_reset(store, tier_file.read_tier_state(store))
     redo.detach_from_journals(store)
     survey = Survey(store, config)
     for base in survey.swaps:
         try:
-            finish_swap(store, base)
+            finish_segment_swap(store, base)
         except DamageError:
             _abandon_compaction_swap(store, config, base)
     if survey.start_wrong and survey.state is not None:
-        store.replace(names.LOG_START, checkpoints.encode_offset(survey.state.log_start), durable=True)
+        store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(survey.state.log_start), durable=True)
 
 
 def _abandon_compaction_swap(store: Store, config: LogConfig, base: int) -> None:
@@ -182,9 +182,9 @@ def truncate_at_hole(survey: Survey, hole: Hole) -> None:
 def _rewrite_without_hole(survey: Survey, hole: Hole) -> None:
     patch = Patch(survey, hole)
     try:
-        patch.commit()
+        patch.install_draft_segments()
     finally:
-        patch.discard()
+        patch.discard_draft_segments()
 
 
 def rebuild_segment_indexes(store: Store, config: LogConfig, bases: Iterable[int]) -> None:
@@ -205,9 +205,9 @@ def finish_repair(scrub: Scrub) -> None:
         if offset > min(aborts, default=LONG_MAX) or names.segment_stem(offset) + names.SNAPSHOT in scrub.stale:
             store.unlink(names.segment_stem(offset) + names.SNAPSHOT)
     for base in aborts:
-        store.replace(names.segment_stem(base) + names.TXN_INDEX, b"", durable=True)
+        store.replace_file(names.segment_stem(base) + names.TXN_INDEX, b"", durable=True)
     if survey.epochs_wrong:
-        store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
+        store.replace_file(names.EPOCHS, scrub.epochs.encode(), durable=True)
     store.sync_directory()
     store.unlink(names.DAMAGED)
     store.sync_directory()
@@ -224,23 +224,25 @@ def scrub_whole_log(store: Store, config: LogConfig, *, replicated: bool = False
 def _recreate_essential_files(survey: Survey) -> None:
     """Write the files without which a log counts as gone (see ``held``)."""
     if not survey.bases:
-        survey.store.replace(names.segment_stem(survey.start) + names.LOG, b"", durable=True)
+        survey.store.replace_file(names.segment_stem(survey.start) + names.LOG, b"", durable=True)
     if names.STATE not in survey.sizes:
-        survey.store.replace(names.STATE, b"", durable=True)
+        survey.store.replace_file(names.STATE, b"", durable=True)
 
 
-def unusable_files(store: Store) -> list[str]:
+def find_unusable_auxiliary_files(store: Store) -> list[str]:
     """The files without records for which a start refuses the log: they cannot be read, or make no sense."""
     found = []
-    for entry in store.list():
+    for entry in store.list_entries():
         name, parts = entry.name, names.parse_segment_name(entry.name)
         if not entry.regular or not (name in names.SINGLE or (parts and parts.kind != names.LOG)):
             continue
         try:
             large = parts is not None or name == names.TIER
-            data = store.read(name, INDEX_MAX if large else 1 << 24 if name == names.EPOCHS else checkpoints.LIMIT)
+            data = store.read_small_file(
+                name, INDEX_MAX if large else 1 << 24 if name == names.EPOCHS else checkpoints.LIMIT
+            )
             if name == names.LOG_START and data is not None:
-                checkpoints.decode_offset(data)
+                checkpoints.decode_offset_checkpoint(data)
             elif name == names.METADATA and data and not checkpoints.is_torn_topic_id(data):
                 checkpoints.decode_topic_id(data)
         except MalformedError:
@@ -253,13 +255,13 @@ def unusable_files(store: Store) -> list[str]:
 
 
 def _remove_unusable_files(store: Store) -> None:
-    if unusable := unusable_files(store):
+    if unusable := find_unusable_auxiliary_files(store):
         store.hard_link_into(unusable, store.directory + names.CUT)
     for name in unusable:
         if name in (names.FAILED, names.DAMAGED, names.GAPS_END, names.CLEANER):
-            store.replace(name, b"", durable=True)  # these say something by being there
+            store.replace_file(name, b"", durable=True)  # these say something by being there
         elif name == names.LOG_START and (state := _read_partition_state(store, unusable)) is not None:
-            store.replace(name, checkpoints.encode_offset(state.log_start), durable=True)
+            store.replace_file(name, checkpoints.encode_offset_checkpoint(state.log_start), durable=True)
         else:
             store.unlink(name)
 
@@ -268,7 +270,7 @@ def _read_partition_state(store: Store, unusable: list[str]) -> checkpoints.Stat
     return None if names.STATE in unusable else store.read_decoded(names.STATE, checkpoints.State.decode)
 
 
-def _sync_past_gaps(scrub: Scrub) -> None:
+def _raise_recovery_point_past_gaps(scrub: Scrub) -> None:
     """Raise the recovery point past the gaps between segments. Above it, recovery ends the log at such a gap."""
     survey, store = scrub.survey, scrub.survey.store
     point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
@@ -286,13 +288,13 @@ def _sync_past_gaps(scrub: Scrub) -> None:
             store.sync(fd, names.segment_stem(base) + suffix)
         finally:
             store.files.close(fd)
-    store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
+    store.replace_file(names.EPOCHS, scrub.epochs.encode(), durable=True)
     store.sync_directory()
     raised = checkpoints.RecoveryPoint(offset=bases[-1], boot_id=point.boot_id, mount_id=point.mount_id)
-    store.replace(names.RECOVERY_POINT, checkpoints.encode_json(raised), durable=True)
+    store.replace_file(names.RECOVERY_POINT, checkpoints.encode_json(raised), durable=True)
 
 
-def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
+def remove_damaged_batches(store: Store, config: LogConfig) -> list[Hole]:
     """Remove the damaged batches, and keep all others at their offsets. Returns what is lost."""
     lock = lock_directory(store)
     try:
@@ -307,14 +309,14 @@ def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
             [names.segment_stem(hole.segment) + names.LOG for hole in lost], store.directory + names.CUT
         )
         for hole in reversed(lost):
-            gaps.allow_below(store, hole.end, survey.certain)
+            gaps.allow_gaps_below(store, hole.end, survey.certain)
             if hole.end > hole.start and hole._replace(end=LONG_MAX) in scrub.holes:
                 # Consumers have seen the lost offsets, so new records get later ones.
-                store.replace(names.segment_stem(hole.end) + names.LOG, b"", durable=True)
+                store.replace_file(names.segment_stem(hole.end) + names.LOG, b"", durable=True)
             _rewrite_without_hole(survey, hole)
         _recreate_essential_files(Survey(store, config))
         scrub = scrub_whole_log(store, config)
-        _sync_past_gaps(scrub)
+        _raise_recovery_point_past_gaps(scrub)
         finish_repair(scrub)
         return lost
     finally:

@@ -24,7 +24,7 @@ from ..checks import held
 from ..disk import loop_guard
 from ..disk.segment import Segment
 from ..disk.segments import Segments
-from ..disk.store import Store, is_out_of_files
+from ..disk.store import Store, is_out_of_descriptors
 from ..disk.sync import SyncHandle
 from ..formats import checkpoints, epochs, names
 from .point_plan import PointPlan
@@ -76,7 +76,7 @@ class Durability:
         # The small files that may have been written without a sync, because the recovery point was 0.
         self._loose: set[str] = set() if synced else {names.METADATA, names.EPOCHS}
         # Whether the directory has the file ``rolled``.
-        self._marked = not store.is_blank and store.files.exists(store.path(names.ROLLED))
+        self._marked = not store.is_blank and store.files.exists(store.file_path(names.ROLLED))
         # The sync that covers the next recovery point's file, and the offset in that file.
         self._next_point: tuple[SyncHandle, int, PointPlan] | None = None
         self.unsynced_records: int = 0
@@ -98,7 +98,7 @@ class Durability:
             held.write_held_file(self._store, self.replica)
             self._noted = True
         except StorageError as error:
-            self._store.warn(str(error))  # the next record brings another attempt
+            self._store.record_warning(str(error))  # the next record brings another attempt
 
     def mark_durable_up_to(self, end: int) -> None:
         """All below ``end`` is on the device, in the segments or in the journal."""
@@ -131,18 +131,18 @@ class Durability:
         self._next_point, self._since_point = None, 0
         for name in sorted(self._loose):
             # The same bytes again: the file's pages may look clean after a failed sync.
-            if data := store.read(name, 1 << 24):
-                self._overwrite(name, data)
+            if data := store.read_small_file(name, 1 << 24):
+                self._overwrite_file_in_place(name, data)
                 if not (name == names.METADATA and store.id_dirty):
-                    handle.add_recovery_point_file(store.path(name))
+                    handle.add_recovery_point_file(store.file_path(name))
         plan = self._prepare_point(self.recovery_point, offset)
         for name in plan.indexes:
-            handle.add_file(store.path(name))
+            handle.add_file(store.file_path(name))
         for name in plan.others:
-            handle.add_recovery_point_file(store.path(name))
+            handle.add_recovery_point_file(store.file_path(name))
         store.unlink(NEXT_POINT)
-        self._overwrite(NEXT_POINT, self._encode_recovery_point(offset, plan.indexed), create=True)
-        handle.add_recovery_point_file(store.path(NEXT_POINT))
+        self._overwrite_file_in_place(NEXT_POINT, self._encode_recovery_point(offset, plan.indexed), create=True)
+        handle.add_recovery_point_file(store.file_path(NEXT_POINT))
         self._next_point = handle, offset, plan
 
     def commit_recovery_point(self, handle: SyncHandle) -> bool:
@@ -166,22 +166,22 @@ class Durability:
         self._next_point = None
         for name in sorted(self._loose):
             # As a new file: the pages of the old one may look clean after a failed sync.
-            data = self._store.read(name, checkpoints.LIMIT)
+            data = self._store.read_small_file(name, checkpoints.LIMIT)
             if data is not None:
-                self._store.replace(name, data, durable=True)
+                self._store.replace_file(name, data, durable=True)
             self._loose.discard(name)
         if offset and offset >= self.recovery_point:
             plan = self._prepare_point(self.recovery_point, offset)
             self._sync_planned_files(plan)
-            self._write_recovery_point(offset, durable=True, indexed=plan.indexed)
+            self._replace_recovery_point_file(offset, durable=True, indexed=plan.indexed)
             plan.done()
         else:
-            self._write_recovery_point(offset, durable=True)
+            self._replace_recovery_point_file(offset, durable=True)
         self._remove_rolled_marker()
 
     def _sync_planned_files(self, plan: PointPlan) -> None:
         store, has_aborts = self._store, any(name.endswith(names.TXN_INDEX) for name in plan.others)
-        if has_aborts and not store.files.exists(store.path(NEXT_POINT)):
+        if has_aborts and not store.files.exists(store.file_path(NEXT_POINT)):
             # The file tells a start that this sync may have failed.
             store.files.close(store.open_write(NEXT_POINT, create=True))
         for name in plan.indexes + plan.others:
@@ -200,7 +200,7 @@ class Durability:
     def init_recovery_point(self) -> None:
         """Write the recovery point of a new log, without a sync: if a host crash takes it, the next start checks the
         whole log, as it does with this point."""
-        self._write_recovery_point(0, durable=False)
+        self._replace_recovery_point_file(0, durable=False)
 
     def ensure_rolled_marker(self) -> None:
         """Make the file ``rolled``, which stands in for a recovery point of 0 whose bytes a power cut may take.
@@ -217,26 +217,26 @@ class Durability:
             self._marked = False
 
     @property
-    def syncs_epochs(self) -> bool:
+    def must_sync_epoch_file(self) -> bool:
         """Whether ``write_epochs`` waits for the device."""
         return self.recovery_point > 0
 
     def write_epochs(self, data: bytes) -> None:
         """Write the leader epochs. A start can do without them as long as the recovery point is 0. Until then they are
         written without a sync, so that many logs can be created and led at once. Raises ``StorageError``."""
-        store, durable = self._store, self.syncs_epochs
+        store, durable = self._store, self.must_sync_epoch_file
         if not durable:
             self._loose.add(names.EPOCHS)
             if self._next_point is not None:
                 # The sync under way may miss this write, so the next sync brings the point.
                 self._next_point, self._since_point = None, CHECKPOINT_BYTES
-        if durable or not epochs.is_append_only_change(data, store.read(names.EPOCHS, 1 << 24) or b""):
-            store.replace(names.EPOCHS, data, durable=durable)
+        if durable or not epochs.is_append_only_change(data, store.read_small_file(names.EPOCHS, 1 << 24) or b""):
+            store.replace_file(names.EPOCHS, data, durable=durable)
             return
         # In place: ext4 writes a file to the device at once if that file replaces another one.
-        self._overwrite(names.EPOCHS, data)
+        self._overwrite_file_in_place(names.EPOCHS, data)
 
-    def _overwrite(self, name: str, data: bytes, *, create: bool = False) -> None:
+    def _overwrite_file_in_place(self, name: str, data: bytes, *, create: bool = False) -> None:
         fd = self._store.open_write(name, create=create)
         try:
             self._store.write(fd, name, [data], 0)
@@ -248,8 +248,10 @@ class Durability:
         point = checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id, indexed=indexed, mount_id=mount_id)
         return checkpoints.encode_json(point)
 
-    def _write_recovery_point(self, offset: int, *, durable: bool, indexed: checkpoints.Indexed | None = None) -> None:
-        self._store.replace(names.RECOVERY_POINT, self._encode_recovery_point(offset, indexed), durable=durable)
+    def _replace_recovery_point_file(
+        self, offset: int, *, durable: bool, indexed: checkpoints.Indexed | None = None
+    ) -> None:
+        self._store.replace_file(names.RECOVERY_POINT, self._encode_recovery_point(offset, indexed), durable=durable)
         self.recovery_point = offset
 
     def on_truncated(self, end: int) -> None:
@@ -281,7 +283,7 @@ class Durability:
             self._write_synced_end(certain)
         except StorageError as error:
             # If the synced end is too low, the next start only writes some bytes again without need.
-            self._store.warn(str(error))
+            self._store.record_warning(str(error))
 
     def _write_synced_end(self, end: int) -> None:
         # In place, like the state file. A power cut may bring back a lower offset, but must not bring back a higher.
@@ -329,9 +331,9 @@ class Durability:
     @property
     def is_permanently_fenced(self) -> bool:
         """Whether the log is fenced for good. After a lack of descriptors the next start can use it."""
-        return self.failed is not None and not is_out_of_files(self.failed)
+        return self.failed is not None and not is_out_of_descriptors(self.failed)
 
-    def fence_log(self, error: StorageError) -> None:
+    def mark_log_failed(self, error: StorageError) -> None:
         """Fence the log in memory: only a new start can bring files and memory together again."""
         self.failed = self.failed or error
 
@@ -339,9 +341,9 @@ class Durability:
         """Fence the log, here and for later starts: see ``Log.on_sync_failed``."""
         if self.is_permanently_fenced:
             return
-        self.fence_log(error)
+        self.mark_log_failed(error)
         # If the sync of an accept-cut fails, the marker stays: the next attempt must keep as much as this one.
-        if is_out_of_files(error) or self._store.files.exists(self._store.path(names.FAILED)):
+        if is_out_of_descriptors(error) or self._store.files.exists(self._store.file_path(names.FAILED)):
             return
         # Until the first sync after a start, acknowledged records may lie above ``synced_end``.
         end = max(self.synced_end, self._found_end)
@@ -352,7 +354,7 @@ class Durability:
         )
         marker = checkpoints.Failure(cause=str(error), synced_end=end, boot_id=self._boot_id)
         try:
-            self._store.replace(names.FAILED, checkpoints.encode_json(marker), durable=False)
+            self._store.replace_file(names.FAILED, checkpoints.encode_json(marker), durable=False)
             loop_guard.call_with_sync_allowed(self._store.sync_directory)
         except StorageError:
             pass  # the disk is failing; the marker may still be in the page cache, which survives this process

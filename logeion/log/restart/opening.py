@@ -14,7 +14,7 @@ from ..disk.store import DamageError, Store, wrap_os_error
 from ..formats import checkpoints, names
 from ..formats.epochs import EpochCache
 from .recovery import Recovered, Recovery
-from .zeroed_tail import has_zeroed_tail, mark_mount_lost
+from .zeroed_tail import force_power_loss_recovery, has_zeroed_tail
 
 
 class Opened(NamedTuple):
@@ -26,7 +26,7 @@ class Opened(NamedTuple):
     links: list[names.Link]
 
 
-def recover(
+def recover_log(
     store: Store,
     config: LogConfig,
     *,
@@ -40,10 +40,10 @@ def recover(
     """See ``Log.open``. The caller has the lock."""
     if store.is_new:
         # Only now: another process may have made a log here before this one got the lock.
-        store.is_blank = [entry.name for entry in store.list()] == [names.LOCK]
+        store.is_blank = [entry.name for entry in store.list_entries()] == [names.LOCK]
     failure = _read_sync_failure(store)
     if failure is not None and not accept_cut:
-        path = store.path(names.FAILED)
+        path = store.file_path(names.FAILED)
         raise StorageError(
             f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the newest records may not "
             "be on the device; replace the replica, or give up these records: "
@@ -56,14 +56,14 @@ def recover(
     except OSError as error:
         raise wrap_os_error(error, "read the boot id for", store.directory) from error
     _raise_if_marked_damaged(store)
-    tier = tier_file.finish_reset(store, tier_file.read(store))
+    tier = tier_file.finish_tiered_log_reset(store, tier_file.read_tier_state(store))
     links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
     if failure is None and has_zeroed_tail(store, config, listed):
-        mark_mount_lost(store)
+        force_power_loss_recovery(store)
         links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
     failure = failure and _read_sync_failure(store)
     if replicated and failure is None and not store.is_blank and (damage := find_damage_at_startup(store, config)):
-        raise DamageError(store.path(damage), store.directory)
+        raise DamageError(store.file_path(damage), store.directory)
     recovery = Recovery(store, config, boot_id=boot_id, now_ms=now_ms, replicated=replicated)
     found = recovery.run(listed, tier, tiered=tiered, sync_failed=failure is not None)
     if not found.synced and found.saved_end <= 0 and not found.clean:
@@ -81,7 +81,7 @@ def needs_slow_recovery(files: Files, directory: str) -> bool:
         point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
         if not store.has_lost_page_cache(point):
             return False
-        return files.exists(directory) and not files.exists(store.path(names.CLEAN_SHUTDOWN))
+        return files.exists(directory) and not files.exists(store.file_path(names.CLEAN_SHUTDOWN))
     except (OSError, StorageError):
         return False  # opening the log says what is wrong
 
@@ -99,7 +99,7 @@ def is_young(files: Files, directory: str) -> bool:
     except (OSError, StorageError):
         return False
     history = (names.CLEAN_SHUTDOWN, names.ROLLED, names.LOG_START, names.LOWER_START, names.TIER)
-    return not any(files.exists(store.path(name)) for name in history)
+    return not any(files.exists(store.file_path(name)) for name in history)
 
 
 def crashed_while_appending(files: Files, directory: str) -> bool:
@@ -110,12 +110,12 @@ def crashed_while_appending(files: Files, directory: str) -> bool:
         point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
         if point is None or (point.boot_id, point.mount_id) != (files.boot_id(), store.mount_id()):
             return False
-        listed = store.list()
+        listed = store.list_entries()
         state = store.read_decoded(names.STATE, checkpoints.State.decode)
         epochs = store.read_decoded(names.EPOCHS, EpochCache.decode)
     except (OSError, StorageError):
         return False
-    if state is None or epochs is None or epochs.epoch_at(state.high_watermark - 1) != epochs.latest:
+    if state is None or epochs is None or epochs.epoch_at(state.high_watermark - 1) != epochs.latest_epoch:
         return False  # the last epoch may have no record, and its removal needs a sync
     unfinished = (names.CLEAN_SHUTDOWN, names.LOWER_START, names.TIER, names.SWAP, names.TEMPORARY)
     if any(entry.name.endswith(unfinished) for entry in listed):
@@ -132,14 +132,14 @@ def _apply_journal(
 
     After a crash of the process that sync is shared.
     """
-    listed = store.list()
+    listed = store.list_entries()
     links = redo.parse_journal_links(listed)
     if not links:
         return [], listed
     sync = failure is not None or needs_slow_recovery(store.files, store.directory)
     applied = redo.apply_journal_entries(store, links, journals, sync=sync, whole=failure is None, listed=listed)
     if not applied.synced:
-        return links, store.list() if applied.grown else listed
+        return links, store.list_entries() if applied.grown else listed
     redo.save_synced_end(store, applied)
     if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
@@ -151,11 +151,11 @@ def _apply_journal(
         )
         if (hole := next(holes, None)) is not None:
             if failure is None:
-                raise DamageError(store.path(str(hole)), store.directory)
+                raise DamageError(store.file_path(str(hole)), store.directory)
             # An operator has asked for a cut, but could not know of this one. The journal has the records behind it.
-            store.hard_link_into([link.name for link in links], store.directory + names.CUT)
+            store.hard_link_into([link.file_name for link in links], store.directory + names.CUT)
     redo.remove_journal_links(store, links)
-    return [], store.list()
+    return [], store.list_entries()
 
 
 def make_directory(store: Store, create: bool = True) -> None:
@@ -174,9 +174,9 @@ def make_directory(store: Store, create: bool = True) -> None:
 
 def lock_directory(store: Store) -> int:
     """The lock of this directory. Raises ``StorageError``."""
-    path = store.path(names.LOCK)
+    path = store.file_path(names.LOCK)
     try:
-        return store.files.lock(path)
+        return store.files.acquire_file_lock(path)
     except BlockingIOError as error:
         raise StorageError(f"{store.directory} is in use by another process, which has locked {path}", path) from error
     except OSError as error:
@@ -184,15 +184,15 @@ def lock_directory(store: Store) -> int:
 
 
 def _raise_if_marked_damaged(store: Store) -> None:
-    mark = store.read(names.DAMAGED, checkpoints.LIMIT)
+    mark = store.read_small_file(names.DAMAGED, checkpoints.LIMIT)
     if mark is not None:
         cause = mark.decode(errors="replace").strip()
-        raise DamageError(f"{store.directory} waits for its repair: {cause}", store.path(names.DAMAGED))
+        raise DamageError(f"{store.directory} waits for its repair: {cause}", store.file_path(names.DAMAGED))
 
 
 def _read_sync_failure(store: Store) -> checkpoints.Failure | None:
-    data = store.read(names.FAILED, checkpoints.LIMIT)
-    return None if data is None else checkpoints.decode_failure(data)
+    data = store.read_small_file(names.FAILED, checkpoints.LIMIT)
+    return None if data is None else checkpoints.decode_sync_failure(data)
 
 
 def read_topic_id(files: Files, directory: str) -> str | None:
@@ -204,13 +204,13 @@ def read_topic_id(files: Files, directory: str) -> str | None:
 
 
 def _check_topic_id(store: Store, topic_id: str | None) -> None:
-    path = store.path(names.METADATA)
-    data = store.read(names.METADATA, checkpoints.LIMIT)
+    path = store.file_path(names.METADATA)
+    data = store.read_small_file(names.METADATA, checkpoints.LIMIT)
     if topic_id is not None and data == checkpoints.encode_topic_id(topic_id):
         return
     if not data or checkpoints.is_torn_topic_id(data):
         if topic_id is not None:
-            store.replace(names.METADATA, checkpoints.encode_topic_id(topic_id), durable=not store.is_blank)
+            store.replace_file(names.METADATA, checkpoints.encode_topic_id(topic_id), durable=not store.is_blank)
         return
     try:
         found = checkpoints.decode_topic_id(data)

@@ -26,13 +26,13 @@ from sortedcontainers import SortedDict
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import MalformedError, StorageError
 
-from ..checks.survey import has_wrong_length
+from ..checks.survey import has_corrupt_batch_length
 from ..config import LogConfig
 from ..disk import tier_file
 from ..disk.files import Entry
 from ..disk.segment import Segment
 from ..disk.store import DamageError, Store, T, wrap_os_error
-from ..disk.swap import finish_swap
+from ..disk.swap import finish_segment_swap
 from ..disk.walk import Walk
 from ..formats import checkpoints, names, txn_index
 from ..formats import index as indexes
@@ -41,7 +41,7 @@ from ..formats.tier_state import TierState
 from .durability import NEXT_POINT
 from .replay import Replayed, replay_producer_state
 from .snapshots import drop_orphaned_snapshots
-from .tier import read_valid_snapshot, restore_snapshot, with_remote_epochs
+from .tier import read_valid_snapshot, restore_producer_snapshot, with_remote_epochs
 
 
 @dataclass
@@ -144,7 +144,7 @@ class Recovery:
         )
         if tier is not None:
             epochs = with_remote_epochs(epochs, tier, log_start)
-            restore_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
+            restore_producer_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
         drafted = NEXT_POINT in listing.leftovers
         trusted = self._trusted_txn_index_end(segments, stop, end) if stop.may_have_lost_pages or drafted else end
         replayed = replay_producer_state(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
@@ -179,8 +179,8 @@ class Recovery:
         listing = self._classify_files(listed)
         if listing.swaps:
             for base in listing.swaps:
-                finish_swap(store, base)
-            listing = self._classify_files(store.list())
+                finish_segment_swap(store, base)
+            listing = self._classify_files(store.list_entries())
         for name in listing.leftovers:
             if name != NEXT_POINT:  # it stays until the aborted transactions are written again
                 store.unlink(name)
@@ -196,7 +196,12 @@ class Recovery:
         if starts is not None:
             self._delete_below_floor(listing, starts[1])
         segments = self._load_segments(listing)
-        if starts is None and state is None and segments and (tiered or store.files.exists(store.path(names.TIER))):
+        if (
+            starts is None
+            and state is None
+            and segments
+            and (tiered or store.files.exists(store.file_path(names.TIER)))
+        ):
             starts = 0, segments.peekitem(0)[0]  # the store or the leader knows the log start
         if not segments:
             segment = Segment(store, start_checkpoint if starts is None else max(starts))
@@ -205,7 +210,7 @@ class Recovery:
         first = segments.peekitem(0)[0]
         log_start, floor = starts or (max(first, start_checkpoint, state.log_start if state else 0), -1)
         if first > max(log_start, floor):
-            path = store.path(names.segment_stem(max(log_start, floor)) + names.LOG)
+            path = store.file_path(names.segment_stem(max(log_start, floor)) + names.LOG)
             raise DamageError(f"{path} is missing, and the store may lack its records: restore it from a replica", path)
         return segments, log_start, floor
 
@@ -232,11 +237,11 @@ class Recovery:
             segments[indexed.segment].indexed = indexed
         if stop.may_have_lost_pages:
             if not stop.host_crash or segments.peekitem(-1)[0] < stop.trusted:
-                self._drop_failed_roll(segments)
-            rolled = stop.point is not None or self._store.files.exists(self._store.path(names.ROLLED))
+                self._drop_segment_of_failed_roll(segments)
+            rolled = stop.point is not None or self._store.files.exists(self._store.file_path(names.ROLLED))
             end = self._check_suspect_segments(segments, stop, rolled=rolled)
         else:
-            end = self._check_tail(segments, listing)
+            end = self._recover_last_segment_tail(segments, listing)
         last: Segment = segments.peekitem(-1)[1]
         if last.fd < 0:
             last.open_for_append()
@@ -278,7 +283,7 @@ class Recovery:
                 self._classify_non_segment_file(name, listing)
                 continue
             if not entry.regular:
-                path = self._store.path(name)
+                path = self._store.file_path(name)
                 raise StorageError(f"{path} is not a regular file; move it out of the log directory", path)
             if parts.state == names.SWAP:
                 if parts.kind == names.LOG:
@@ -296,7 +301,7 @@ class Recovery:
         return listing
 
     def _classify_non_segment_file(self, name: str, listing: _Listing) -> None:
-        path = self._store.path(name)
+        path = self._store.file_path(name)
         if names.is_known_file(name):
             return
         if name == names.UNCOMPARED or names.is_known_file(name.removesuffix(names.TEMPORARY)):
@@ -308,7 +313,7 @@ class Recovery:
                 path,
             )
         else:
-            self._store.warn(f"foreign file {path} is ignored")
+            self._store.record_warning(f"foreign file {path} is ignored")
 
     def _delete_below_floor(self, listing: _Listing, floor: int) -> None:
         """Remove what local retention has given up. A power cut may have brought it back, even torn."""
@@ -343,24 +348,24 @@ class Recovery:
     # Small files -----------------------------------------------------------------------------------------------------
 
     def _read_log_start(self) -> int:
-        data = self._store.read(names.LOG_START, checkpoints.LIMIT)
+        data = self._store.read_small_file(names.LOG_START, checkpoints.LIMIT)
         if data is None:
             return 0
         try:
-            return checkpoints.decode_offset(data)
+            return checkpoints.decode_offset_checkpoint(data)
         except MalformedError as error:
-            path = self._store.path(names.LOG_START)
+            path = self._store.file_path(names.LOG_START)
             raise DamageError(
                 f"{path}: {error}; only this file says which records were deleted: replace this replica", path
             ) from None
 
     def _read_unsynced_checkpoint(self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
         """What a file says that is written in place without a sync; None if it is missing, empty or torn."""
-        data = self._store.read(name, checkpoints.LIMIT)
+        data = self._store.read_small_file(name, checkpoints.LIMIT)
         try:
             return decode(data) if data else None
         except MalformedError as error:
-            self._store.warn(f"{self._store.path(name)}: {error}; {instead}")
+            self._store.record_warning(f"{self._store.file_path(name)}: {error}; {instead}")
             return None
 
     def _read_partition_state(self) -> checkpoints.State | None:
@@ -375,13 +380,15 @@ class Recovery:
         return -1 if end is None else end
 
     def _read_recovery_point(self) -> checkpoints.RecoveryPoint | None:
-        data = self._store.read(names.RECOVERY_POINT, checkpoints.LIMIT)
+        data = self._store.read_small_file(names.RECOVERY_POINT, checkpoints.LIMIT)
         if data is None:
             return None
         try:
             return checkpoints.decode_recovery_point(data)
         except MalformedError as error:
-            self._store.warn(f"{self._store.path(names.RECOVERY_POINT)}: {error}; the whole log is checked instead")
+            self._store.record_warning(
+                f"{self._store.file_path(names.RECOVERY_POINT)}: {error}; the whole log is checked instead"
+            )
             return None
 
     def _was_clean_shutdown(self, last: Segment) -> bool:
@@ -415,14 +422,14 @@ class Recovery:
             walk = segment.rebuild_indexes(
                 self._config.index_interval_bytes,
                 check_from=stop.crc_check_start,
-                is_damage=partial(self._is_damage, stop, segment),
+                is_damage=partial(self._walk_found_corruption, stop, segment),
                 on_batch=self._track_epoch_and_marker,
             )
             end = walk.next_offset
             if walk.fault or walk.position < segment.size:
-                if self._is_damage(stop, segment, walk):
+                if self._walk_found_corruption(stop, segment, walk):
                     where = f"below the recovery point {stop.trusted}" if end < stop.trusted else "in synced records"
-                    path = self._store.path(segment.name + names.LOG)
+                    path = self._store.file_path(segment.name + names.LOG)
                     raise DamageError(
                         f"{path} is damaged at byte {walk.position}, {where}: {walk.fault}; "
                         "restore the file from a replica",
@@ -433,7 +440,7 @@ class Recovery:
                 return end
         return end
 
-    def _is_damage(self, stop: _Stop, segment: Segment, walk: Walk) -> bool:
+    def _walk_found_corruption(self, stop: _Stop, segment: Segment, walk: Walk) -> bool:
         """Whether this walk has ended at a fault that lost pages do not explain."""
         if not walk.fault or walk.next_offset < stop.crc_check_start:
             return bool(walk.fault)
@@ -441,33 +448,35 @@ class Recovery:
         if stop.sync_failed or walk.next_offset >= stop.synced:
             return False
         # A copy from a running node may end inside any batch.
-        return walk.fault != "torn" or has_wrong_length(self._store, self._config, segment.base, walk)
+        return walk.fault != "torn" or has_corrupt_batch_length(self._store, self._config, segment.base, walk)
 
-    def _check_tail(self, segments: SortedDict[int, Segment], listing: _Listing) -> int:
+    def _recover_last_segment_tail(self, segments: SortedDict[int, Segment], listing: _Listing) -> int:
         """Check the last segment from its last index entry on, after a process crash or a clean stop."""
         for base, sizes in listing.segments.items():
             segment = segments.get(base)
             if segment is None or (names.INDEX in sizes and names.TIME_INDEX in sizes):
                 continue
             walk = segment.rebuild_indexes(self._config.index_interval_bytes)
-            self._store.warn(f"{self._store.path(segment.name)} had no index; the index was written again")
+            self._store.record_warning(
+                f"{self._store.file_path(segment.name)} had no index; the index was written again"
+            )
             if base != segments.peekitem(-1)[0] and (walk.fault or walk.position < segment.size):
-                path = self._store.path(segment.name + names.LOG)
+                path = self._store.file_path(segment.name + names.LOG)
                 raise DamageError(
                     f"{path} is damaged at byte {walk.position}: {walk.fault or 'cut short'}; restore the file from "
                     "a replica, or move it out of the log directory if it does not belong there",
                     path,
                 )
-        self._drop_failed_roll(segments)
+        self._drop_segment_of_failed_roll(segments)
         last: Segment = segments.peekitem(-1)[1]
-        walk = walk_tail(self._store, last, self._track_epoch_and_marker)
+        walk = scan_from_last_index_entry(self._store, last, self._track_epoch_and_marker)
         if walk is None:
-            self._store.warn(
-                f"{self._store.path(last.name + names.INDEX)} does not match the log; the index was written again"
+            self._store.record_warning(
+                f"{self._store.file_path(last.name + names.INDEX)} does not match the log; the index was written again"
             )
             walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._track_epoch_and_marker)
         if walk.fault and walk.fault != "torn":
-            path = self._store.path(last.name + names.LOG)
+            path = self._store.file_path(last.name + names.LOG)
             raise DamageError(
                 f"{path} is damaged at byte {walk.position}: {walk.fault}; a crash cannot cause this, so nothing was "
                 "deleted: restore the file from a replica",
@@ -477,11 +486,11 @@ class Recovery:
             self._truncate_torn_tail(last, walk)
         return walk.next_offset
 
-    def _drop_failed_roll(self, segments: SortedDict[int, Segment]) -> None:
+    def _drop_segment_of_failed_roll(self, segments: SortedDict[int, Segment]) -> None:
         """Drop an empty last segment if the segment before it has grown past its base offset: a roll had failed."""
         last: Segment = segments.peekitem(-1)[1]
         if not last.size and len(segments) > 1:
-            tail = walk_tail(self._store, segments.peekitem(-2)[1], lambda header: None)
+            tail = scan_from_last_index_entry(self._store, segments.peekitem(-2)[1], lambda header: None)
             if tail is not None and tail.next_offset > last.base:
                 self._delete_segments(segments, [last])
 
@@ -505,28 +514,28 @@ class Recovery:
     def _recover_epoch_cache(
         self, segments: SortedDict[int, Segment], next_offset: int, suspect_from: int | None
     ) -> EpochCache:
-        data = self._store.read(names.EPOCHS, 1 << 24)
+        data = self._store.read_small_file(names.EPOCHS, 1 << 24)
         try:
             cache = EpochCache.decode(data) if data is not None else EpochCache()
             known = data is not None
         except MalformedError as error:
-            self._store.warn(
-                f"{self._store.path(names.EPOCHS)}: {error}; the leader epochs are read from the log instead"
+            self._store.record_warning(
+                f"{self._store.file_path(names.EPOCHS)}: {error}; the leader epochs are read from the log instead"
             )
             cache, known = EpochCache(), False
         if suspect_from is not None and self._epochs_seen:
             # If the file lacks an epoch that began below the recovery point, the check may not have seen its start.
             epoch, start = self._epochs_seen[0]
-            known &= start >= suspect_from or epoch <= cache.latest
+            known &= start >= suspect_from or epoch <= cache.latest_epoch
         if not known and segments.peekitem(-1)[1].size + len(segments) > 1:
             for segment in segments.values():
                 for _position, header in segment.walk_batches(0):
-                    if header.leader_epoch > cache.latest:
-                        cache.assign(header.leader_epoch, header.base_offset)
+                    if header.leader_epoch > cache.latest_epoch:
+                        cache.record_epoch_start(header.leader_epoch, header.base_offset)
         cache.truncate_end(next_offset if suspect_from is None else min(suspect_from, next_offset))
         for epoch, start in self._epochs_seen:
-            if epoch > cache.latest and start < next_offset:
-                cache.assign(epoch, start)
+            if epoch > cache.latest_epoch and start < next_offset:
+                cache.record_epoch_start(epoch, start)
         return cache
 
 
@@ -545,7 +554,7 @@ def _first_in_doubt_offset(segments: SortedDict[int, Segment], stop: _Stop, end:
     return certain
 
 
-def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], None]) -> Walk | None:
+def scan_from_last_index_entry(store: Store, last: Segment, on_batch: Callable[[BatchHeader], None]) -> Walk | None:
     """Read the last segment from its last index entry to its end; None if its indexes do not match the log.
 
     Updates the segment's newest timestamp, and the number of bytes since its last index entry.
@@ -573,7 +582,7 @@ def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], Non
                 last.update_max_timestamp(header.max_timestamp, header.last_offset)
                 since += header.size
         except OSError as error:
-            raise wrap_os_error(error, "read", store.path(last.name + names.LOG)) from error
+            raise wrap_os_error(error, "read", store.file_path(last.name + names.LOG)) from error
     if walk.fault and walk.position == position and relative >= 0:
         return None
     if indexed[0] >= 0 and indexed[1] >= walk.next_offset:

@@ -53,7 +53,7 @@ class ProducerStateManager:
         """From now on, leave large snapshots pending for a caller of ``Snapshots.write_next_chunk``."""
         self._in_steps = True
         segments = self._segments
-        if self._has_many_producers() and self.snapshots.newest_up_to(segments.end) < segments.active.base:
+        if self._has_many_producers() and self.snapshots.newest_offset_up_to(segments.end) < segments.active.base:
             # The last roll's snapshot was not finished. Retention would remove the batches that it stands for.
             self.snapshots.queue_snapshot(segments.end, self.producers.encode_snapshot_chunks())
 
@@ -79,7 +79,7 @@ class ProducerStateManager:
         segment: Segment = by_base.peekitem(max(by_base.bisect_right(offset) - 1, 0))[1]
         if offset == self._segments.end:
             # A start does not check a segment that ends at the point. So a roll there must find nothing to write.
-            segment.seal()
+            segment.finalize_time_index()
         indexed, indexes = segment.summarize_indexes_below(offset), list[str]()
         if offset > segment.base:
             counts = {names.INDEX: segment.index_count, names.TIME_INDEX: segment.time_count}
@@ -91,7 +91,7 @@ class ProducerStateManager:
             for at in self.snapshots.offsets
             if before <= at < newest or at == newest
         ]
-        snapshots = [name for name in due if store.files.exists(store.path(name))]
+        snapshots = [name for name in due if store.files.exists(store.file_path(name))]
         return PointPlan(
             indexes,
             aborts + snapshots,
@@ -104,7 +104,7 @@ class ProducerStateManager:
         self.aborts.on_synced()
         self.snapshots.on_synced(snapshot)
 
-    def rebuild(self, high_watermark: int, now_ms: int) -> None:
+    def rebuild_from_log(self, high_watermark: int, now_ms: int) -> None:
         """Replay the log after a cut. Raises ``StorageError``."""
         segments = self._segments
         self.producers, self.aborts, self.stability, _ = replay_producer_state(
@@ -130,7 +130,7 @@ def replay_producer_state(
     start, producers = _load_newest_snapshot(store, snapshots, min(trusted, end))
     batches, ended = _replay_batches(producers, _batch_headers_between(segments, start, end), high_watermark, now_ms)
     aborts = Aborts(store, segments)
-    aborts.rewrite_from(start, [marker for marker in ended if not marker.commit])
+    aborts.rewrite_entries_from(start, [marker for marker in ended if not marker.commit])
     # A snapshot does not name the transactions that ended just before it. A committed one may be read at once, as its
     # coordinator writes a lost marker again. An aborted one must wait: its entry is lost with its marker.
     stability = Stability()
@@ -152,7 +152,7 @@ def _load_newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple
     for offset in sorted((snapshot for snapshot in snapshots if snapshot <= end), reverse=True):
         name = names.segment_stem(offset) + names.SNAPSHOT
         try:
-            return offset, ProducerStates.decode_snapshot(store.read(name, 1 << 30) or b"")
+            return offset, ProducerStates.decode_snapshot(store.read_small_file(name, 1 << 30) or b"")
         except MalformedError:
             store.unlink(name)
             snapshots.remove(offset)

@@ -38,7 +38,7 @@ class Snapshots:
         """``replayed`` is the number of batches that the log has after its newest snapshot."""
         self._store = store
         self.offsets: list[int] = offsets
-        self._synced = self._syncing = self.newest_up_to(recovery_point)
+        self._synced = self._syncing = self.newest_offset_up_to(recovery_point)
         # The snapshots that may lie inside a segment.
         self._inner = list(offsets)
         # The large snapshots that are not complete yet, oldest first: the offset, and the pieces that are left.
@@ -57,13 +57,13 @@ class Snapshots:
         self._slow_from_ms = now_ms + SLOW_MS
         return True
 
-    def newest_up_to(self, limit: int) -> int:
+    def newest_offset_up_to(self, limit: int) -> int:
         """The offset of the newest snapshot at or below ``limit``; -1 without one."""
         return next((offset for offset in reversed(self.offsets) if offset <= limit), -1)
 
     def keep_for_recovery_point(self, recovery_point: int) -> int:
         """Keep the snapshot from which a start at this new recovery point replays. Returns its offset, or -1."""
-        self._syncing = self.newest_up_to(recovery_point)
+        self._syncing = self.newest_offset_up_to(recovery_point)
         return self._syncing
 
     def on_synced(self, offset: int) -> None:
@@ -72,7 +72,7 @@ class Snapshots:
 
     def write(self, offset: int, data: bytes, bases: Container[int]) -> None:
         """Write a snapshot, and remove those that it makes needless. Raises ``StorageError``."""
-        self._store.replace(names.segment_stem(offset) + names.SNAPSHOT, data, durable=False)
+        self._store.replace_file(names.segment_stem(offset) + names.SNAPSHOT, data, durable=False)
         self._register_and_prune(offset, bases)
 
     def sync(self, offset: int) -> None:
@@ -98,7 +98,7 @@ class Snapshots:
                 del self.pending[0]
                 self._register_and_prune(offset, bases)
             elif piece[1]:
-                fd = store.open_write(name, create=not store.files.exists(store.path(name)))
+                fd = store.open_write(name, create=not store.files.exists(store.file_path(name)))
                 try:
                     store.write(fd, name, [piece[1]], piece[0])
                 finally:
@@ -136,7 +136,7 @@ class Snapshots:
         while self.offsets and self.offsets[-1] > offset:
             self._delete_file(self.offsets.pop())
 
-    def drop_through(self, offset: int) -> None:
+    def drop_at_or_below(self, offset: int) -> None:
         """Remove all snapshots at or below this offset."""
         self.cancel_pending(last=offset)
         while self.offsets and self.offsets[0] <= offset:

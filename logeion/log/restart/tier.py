@@ -21,7 +21,7 @@ from .replay import advance_producer_state
 
 def read_valid_snapshot(store: Store, offset: int) -> bytes:
     """The snapshot file of this offset; empty if it is missing or damaged."""
-    data = store.read(names.segment_stem(offset) + names.SNAPSHOT, LIMIT) or b""
+    data = store.read_small_file(names.segment_stem(offset) + names.SNAPSHOT, LIMIT) or b""
     try:
         producer_snapshot.check_integrity(data)
     except MalformedError:
@@ -29,7 +29,7 @@ def read_valid_snapshot(store: Store, offset: int) -> bytes:
     return data
 
 
-def snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
+def producer_snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
     """The producer snapshot at the base of a segment. Takes no lock and changes no file.
 
     A snapshot that is missing or torn is made again from an earlier one and the batch headers.
@@ -41,7 +41,7 @@ def snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
     )
     if base not in segments:
         raise StorageError(f"no segment begins at offset {base} in {store.directory} any more", store.directory)
-    tier, start = tier_file.read(store) or TierState(), base
+    tier, start = tier_file.read_tier_state(store) or TierState(), base
     for start in segments.irange(maximum=base, reverse=True):
         if data := read_valid_snapshot(store, start) or (tier.snapshot if tier.floor == start else b""):
             break
@@ -50,10 +50,10 @@ def snapshot_at(store: Store, base: int, now_ms: int) -> bytes:
     return producers.encode_snapshot()
 
 
-def restore_snapshot(store: Store, tier: TierState, first: int, snapshots: list[int]) -> None:
+def restore_producer_snapshot(store: Store, tier: TierState, first: int, snapshots: list[int]) -> None:
     """Before a replay: let the ``first`` segment have its snapshot, on disk and among these offsets."""
     if tier.snapshot and tier.floor == first and not read_valid_snapshot(store, first):
-        store.replace(names.segment_stem(first) + names.SNAPSHOT, tier.snapshot, durable=False)
+        store.replace_file(names.segment_stem(first) + names.SNAPSHOT, tier.snapshot, durable=False)
         snapshots[:] = sorted({first, *snapshots})
 
 
@@ -63,7 +63,7 @@ def with_remote_epochs(found: EpochCache, tier: TierState, log_start: int) -> Ep
         return found
     epochs = EpochCache(tier.epochs)
     for epoch, start in found.entries:
-        if epoch > epochs.latest:
-            epochs.assign(epoch, max(start, tier.floor))
+        if epoch > epochs.latest_epoch:
+            epochs.record_epoch_start(epoch, max(start, tier.floor))
     epochs.truncate_start(log_start)
     return epochs

@@ -29,8 +29,8 @@ def has_zeroed_tail(store: Store, config: LogConfig, listed: list[Entry]) -> boo
     return hole is not None and hole.stop == last.size and hole.start >= max(survey.certain, survey.recovery_point)
 
 
-def mark_mount_lost(store: Store) -> None:
+def force_power_loss_recovery(store: Store) -> None:
     """Make every start recover as after a power cut, until one has succeeded. Raises ``StorageError``."""
     if (point := store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)) is not None:
         marked = replace(point, mount_id=checkpoints.LOST_MOUNT)
-        store.replace(names.RECOVERY_POINT, checkpoints.encode_json(marked), durable=True)
+        store.replace_file(names.RECOVERY_POINT, checkpoints.encode_json(marked), durable=True)

@@ -50,7 +50,7 @@ class Aborts:
             if segment.abort_count:
                 yield from txn_index.read_aborts_from(partial(_read_index_bytes, segment), segment.abort_count, offset)
 
-    def prepare_entries(self, segment: Segment, aborted: Sequence[Ended]) -> None:
+    def write_unconfirmed_entries(self, segment: Segment, aborted: Sequence[Ended]) -> None:
         """Write entries before their markers, so no marker lacks its entry. ``confirm_entries`` makes them count."""
         self.surplus = True
         self._write_entries(segment, segment.abort_count or 0, txn_index.encode(aborted))
@@ -92,7 +92,7 @@ class Aborts:
             if self._segments.get(segment.base) is segment:
                 self._write_entries(segment, 0, _read_whole_index(segment, known))
 
-    def rewrite_from(self, start: int, aborted: Sequence[Ended]) -> None:
+    def rewrite_entries_from(self, start: int, aborted: Sequence[Ended]) -> None:
         """Replace all entries from offset ``start`` on by those that a replay of the log has found."""
         by_base: dict[int, list[Ended]] = {}
         for abort in aborted:
@@ -151,13 +151,13 @@ def _count_entries_below(segment: Segment, offset: int) -> int:
     count = (segment.abort_count or 0) if offset > segment.base else 0
     while count:
         entry = _read_entry(segment, count - 1)
-        if entry.first_offset < entry.last_offset < offset and _has_marker(segment, entry):
+        if entry.first_offset < entry.last_offset < offset and _has_abort_marker(segment, entry):
             break
         count -= 1
     return count
 
 
-def _has_marker(segment: Segment, entry: Ended) -> bool:
+def _has_abort_marker(segment: Segment, entry: Ended) -> bool:
     found = segment.locate_batch(entry.last_offset)
     if found is None:
         return False

@@ -13,10 +13,10 @@ from typing import Final, final
 
 from logeion.wire.batch import CONTROL, COPIED_BYTES, BatchHeader, copy_with_offset_and_epoch, stamped, verify_crc
 from logeion.wire.errors import CorruptMessageError, KafkaError, LogeionError, StorageError, WireError
-from logeion.wire.markers import Marker, read_marker
+from logeion.wire.markers import Marker, read_txn_marker
 from logeion.wire.native import mypyc_attr
 
-from ..batches.admission import admit_batch
+from ..batches.admission import validate_and_convert_batch
 from ..config import LogConfig
 from ..disk import gaps
 from ..disk.files import Data
@@ -106,7 +106,7 @@ class _Run:
     def roll_back_producers(self, producers: ProducerStates) -> None:
         """The write has failed: restore the producers' states."""
         for producer_id, before in reversed(self.undo):
-            producers.restore(producer_id, before)
+            producers.roll_back_producer(producer_id, before)
 
 
 class Appender:
@@ -141,10 +141,12 @@ class Appender:
             try:
                 if control:
                     # No setting of the topic may keep a transaction from ending.
-                    header, append_time, marker = sent, -1, read_marker(view, sent)
-                    producers.check_marker(header, marker)
+                    header, append_time, marker = sent, -1, read_txn_marker(view, sent)
+                    producers.check_marker_epochs(header, marker)
                 else:
-                    view, header, append_time = admit_batch(view, sent, config, now_ms, inspected=inspected)
+                    view, header, append_time = validate_and_convert_batch(
+                        view, sent, config, now_ms, inspected=inspected
+                    )
                     duplicate = producers.check_epoch_and_sequence(sent) if sent.producer_id >= 0 else None
             except (KafkaError, WireError) as error:
                 results.append(error)
@@ -213,11 +215,13 @@ class Appender:
                 gaps_end = header.base_offset
             expected, latest = header.next_offset, header.leader_epoch
             if header.attributes & CONTROL and header.producer_id >= 0:
-                markers[at] = read_marker(whole[at:], header)
-        if not may_sync and (gaps_end or (latest != state.epochs.latest and self._durability.syncs_epochs)):
+                markers[at] = read_txn_marker(whole[at:], header)
+        if not may_sync and (
+            gaps_end or (latest != state.epochs.latest_epoch and self._durability.must_sync_epoch_file)
+        ):
             raise SyncNeededError
         if gaps_end:
-            gaps.allow_below(segments.store, gaps_end, segments.end)
+            gaps.allow_gaps_below(segments.store, gaps_end, segments.end)
         run, epochs_changed = _Run(segments.active.size, segments.end), False
         try:
             for at, header in headers:
@@ -231,7 +235,7 @@ class Appender:
                     run.apply_marker(producers, header, markers[at], header.base_offset, now_ms)
                 elif header.producer_id >= 0:
                     run.undo.append((header.producer_id, producers.apply_batch(header, header.base_offset, now_ms)))
-                epochs_changed |= state.epochs.assign(header.leader_epoch, header.base_offset)
+                epochs_changed |= state.epochs.record_epoch_start(header.leader_epoch, header.base_offset)
                 run.buffers.append(whole[at : at + header.size])
                 run.add_batch(header.base_offset, header)
             if epochs_changed:
@@ -253,13 +257,13 @@ class Appender:
             # One copy costs less than a write of several pieces. The journal's entry uses the same copy.
             run.buffers = [b"".join(run.buffers)]
         if run.ended or producer_state.aborts.surplus:
-            written = self._write_with_markers(run, config)
+            written = self._write_batches_with_txn_markers(run, config)
         else:
             written = segments.append(run.buffers, run.placed, config.index_interval_bytes)
         run.undo.clear()
         self._durability.on_appended(written, records)
         if self._links.journal is not None:
-            self._links.buffer_append(run.buffers, written)
+            self._links.buffer_for_next_entry(run.buffers, written)
         if config.flush != "ack":
             self._durability.ensure_held_file(segments.end)
         self._watermark.on_appended(run.placed)
@@ -269,14 +273,14 @@ class Appender:
             try:
                 producer_state.write_snapshot(segments.end)
             except StorageError as error:
-                segments.store.warn(str(error))
+                segments.store.record_warning(str(error))
 
-    def _write_with_markers(self, run: _Run, config: LogConfig) -> int:
+    def _write_batches_with_txn_markers(self, run: _Run, config: LogConfig) -> int:
         segments, aborts = self._segments, self._producer_state.aborts
         aborted = [marker for marker in run.ended if not marker.commit]
         indexed = bool(aborted) or aborts.surplus
         if indexed:
-            aborts.prepare_entries(segments.active, aborted)
+            aborts.write_unconfirmed_entries(segments.active, aborted)
         written = segments.append(run.buffers, run.placed, config.index_interval_bytes)
         if indexed:
             aborts.confirm_entries(segments.active, aborted)
@@ -290,7 +294,7 @@ class Appender:
             return
         begin = self._segments.end if base is None else base
         self._durability.ensure_rolled_marker()
-        old.seal()
+        old.finalize_time_index()
         self._producer_state.write_snapshot(begin)
         self._segments.start_next_segment(begin)
         self._links.leave_journal()
@@ -328,7 +332,7 @@ class Appender:
     def is_segment_too_old_for(self, header: BatchHeader, config: LogConfig) -> bool:
         """Whether the active segment is too old to take this batch. Raises ``StorageError``."""
         segment = self._segments.active
-        began = segment.first_timestamp() if segment.size else -1
+        began = segment.first_batch_max_timestamp() if segment.size else -1
         return began >= 0 and header.max_timestamp - began > self._max_segment_age_ms(config)
 
     def _max_segment_age_ms(self, config: LogConfig) -> int:

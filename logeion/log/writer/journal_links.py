@@ -61,7 +61,7 @@ class JournalLinks:
     def join(self, journal: Journal, segment: int) -> None:
         """Use this journal for this segment, after the segment's next sync. Raises ``StorageError``."""
         self.leave_journal()
-        self._link, self.journal, self._end = journal.create_link(self._store, segment), journal, 0
+        self._link, self.journal, self._end = journal.create_hard_link(self._store, segment), journal, 0
 
     def leave_journal(self) -> None:
         """Write no further entries."""
@@ -92,7 +92,7 @@ class JournalLinks:
         try:
             self.remove_retired_links(self._durability.stored_end)
         except StorageError as error:
-            self._store.warn(str(error))
+            self._store.record_warning(str(error))
 
     def remove_retired_links(self, stored_end: int) -> None:
         """Remove the links whose entries all lie below this offset, up to which the segments are on the device.
@@ -103,7 +103,7 @@ class JournalLinks:
         if self._previous is not None and self._previous[1] <= stored_end:
             self._retire_previous_link()
         for link in [link for link, end in self.spent.items() if end <= stored_end]:
-            path = self._store.path(link.name)
+            path = self._store.file_path(link.file_name)
             try:
                 # Not ``Store.unlink``: the next record need not wait for a sync of the directory.
                 self._store.files.unlink(path)
@@ -133,7 +133,7 @@ class JournalLinks:
         """Link to the next journal, just before a sync of the segment. Raises ``StorageError``."""
         self._segments.ownership.check_current_thread()
         if self._link is not None and self._next is None:
-            self._next, self._next_durable = (journal.create_link(self._store, self._link.segment), journal), False
+            self._next, self._next_durable = (journal.create_hard_link(self._store, self._link.segment), journal), False
 
     def on_next_link_synced(self) -> None:
         """A sync has succeeded that began after the last ``link_next_journal``."""
@@ -172,7 +172,7 @@ class JournalLinks:
         self._appended = []
         self._offset, self._position, self._size = offset, position, 0
 
-    def buffer_append(self, buffers: list[Data], size: int) -> None:
+    def buffer_for_next_entry(self, buffers: list[Data], size: int) -> None:
         """These bytes were appended to the segment."""
         self._size += size
         if self._size <= ENTRY_BYTES:

@@ -20,7 +20,7 @@ from ..disk.store import is_disk_full
 from ..formats import checkpoints, names
 from ..restart.durability import Durability
 from ..restart.snapshots import Snapshots
-from ..restart.tier import snapshot_at
+from ..restart.tier import producer_snapshot_at
 from .appender import EARLY_ROLL_BYTES, Appender
 from .state_files import StateFiles
 from .tier import Tier
@@ -47,8 +47,8 @@ class Retention:
     # The active segment of a tiered log, and since when it has records.
     _filling: tuple[Segment, int] | None = None
 
-    def delete_before(self, offset: int) -> int:
-        """See ``Log.delete_before``."""
+    def delete_records_before(self, offset: int) -> int:
+        """See ``Log.delete_records_before``."""
         store, high_watermark = self._segments.store, self._watermark.offset
         if offset == -1:
             offset = high_watermark
@@ -61,24 +61,24 @@ class Retention:
                 self._tier.advance_log_start(offset)
             else:
                 self._state.persist_log_start(offset)
-                store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
+                store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(offset), durable=True)
                 store.sync_directory()
             self._move_log_start(offset)
-            self._remove_below_start()
+            self._remove_segments_below_start()
         return self._segments.start
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
-        """Whether ``apply`` would remove files or roll. A log at rest stays at rest."""
-        if self._segments.purge_is_due(now_ms) or self.first_segment_is_obsolete():
+        """Whether ``delete_expired_segments`` would remove files or roll. A log at rest stays at rest."""
+        if self._segments.is_file_purge_due(now_ms) or self.first_segment_is_obsolete():
             return True
         if self._tier.is_enabled and (
-            self._must_roll(config, now_ms) or self._next_local_floor(config, now_ms) is not None
+            self._must_roll_for_tiering(config, now_ms) or self._next_local_floor(config, now_ms) is not None
         ):
             return True
         return bool(self._count_expired_segments(config, now_ms))
 
-    def exceeds_size(self, config: LogConfig, now_ms: int) -> bool:
-        """Whether ``apply`` would remove more segments for their size than for their age."""
+    def is_limited_by_retention_bytes(self, config: LogConfig, now_ms: int) -> bool:
+        """Whether ``delete_expired_segments`` would remove more segments for their size than for their age."""
         by_size = self._count_expired_by_size(config.retention_bytes) if config.delete else 0
         return by_size > 0 and by_size > self._count_expired_by_age(config.retention_ms, now_ms)
 
@@ -97,15 +97,15 @@ class Retention:
         return max([remote_ms, *(segment.max_timestamp_and_offset()[0] for segment in ends if segment.size)])
 
     def target_local_start(self, config: LogConfig, now_ms: int) -> int:
-        """Where the local start would be after ``apply``, if the store had all. A log at rest stays at rest."""
-        segments, (retention_ms, retention_bytes) = self._segments, config.local_retention()
+        """Where the local start would be after ``delete_expired_segments``, if the store had all. A log at rest stays at rest."""
+        segments, (retention_ms, retention_bytes) = self._segments, config.local_retention_ms_and_bytes()
         number = max(
             self._count_expired_by_size(retention_bytes), self._count_expired_by_age(retention_ms, now_ms, local=True)
         )
-        stable = segments.by_base.bisect_right(self._watermark.last_stable) - 1
-        return max(int(segments.by_base.peekitem(max(min(number, stable), 0))[0]), segments.local_start)
+        stable = segments.by_base.bisect_right(self._watermark.last_stable_offset) - 1
+        return max(int(segments.by_base.peekitem(max(min(number, stable), 0))[0]), segments.local_start_offset)
 
-    def apply(self, config: LogConfig, now_ms: int) -> int:
+    def delete_expired_segments(self, config: LogConfig, now_ms: int) -> int:
         """See ``Log.apply_retention``."""
         segments, before = self._segments, self._segments.size
         number = self._count_expired_segments(config, now_ms)
@@ -113,14 +113,14 @@ class Retention:
             self._roll_unless_disk_full()
             number = len(segments.by_base) - 1
         if number:
-            self._expire_before(max(segments.by_base.peekitem(number)[0], segments.start))
+            self._expire_records_before(max(segments.by_base.peekitem(number)[0], segments.start))
         if self._tier.is_enabled:
-            if self._must_roll(config, now_ms):
+            if self._must_roll_for_tiering(config, now_ms):
                 self._roll_unless_disk_full()
             if (floor := self._next_local_floor(config, now_ms)) is not None:
                 self._advance_local_floor(floor, now_ms)
-                self._watermark.forget_positions()
-        self._remove_below_start()
+                self._watermark.clear_cached_positions()
+        self._remove_segments_below_start()
         self.unfinished |= segments.purge_deleted_files(now_ms, config.file_delete_delay_ms)
         return before - segments.size
 
@@ -128,10 +128,10 @@ class Retention:
     def can_free_space(self) -> bool:
         """Whether ``free_space_now`` has work."""
         segments = self._segments
-        return segments.purge_is_due(sys.maxsize) or (segments.active.size > 0 and segments.start >= segments.end)
+        return segments.is_file_purge_due(sys.maxsize) or (segments.active.size > 0 and segments.start >= segments.end)
 
     def freeable_bytes_before(self, offset: int) -> int:
-        """The bytes of the segments that ``delete_before(offset)`` and ``drop_active_if_emptied`` would remove."""
+        """The bytes of the segments that ``delete_records_before(offset)`` and ``drop_active_if_emptied`` would remove."""
         segments = self._segments
         if offset >= segments.end and segments.active.size >= EARLY_ROLL_BYTES:
             return segments.size
@@ -142,7 +142,7 @@ class Retention:
         """Remove the active segment if all its records are deleted. A small one is not worth a roll at each trim."""
         if self._segments.active.size >= least_bytes and self._segments.start >= self._segments.end:
             self._roll_unless_disk_full()
-            self._remove_below_start()
+            self._remove_segments_below_start()
 
     def free_space_now(self) -> None:
         """Give back the space of deleted records without ``file.delete.delay.ms``."""
@@ -165,7 +165,7 @@ class Retention:
         too_old = self._count_expired_by_age(config.retention_ms, now_ms) if remote_is_old else 0
         return max(self._count_expired_by_size(config.retention_bytes), too_old)
 
-    def _expire_before(self, offset: int) -> None:
+    def _expire_records_before(self, offset: int) -> None:
         if self._tier.is_enabled:
             self._tier.advance_log_start(offset)
         # Retention must be able to make room on a disk that takes no write.
@@ -183,7 +183,9 @@ class Retention:
             # On a full disk the floor needs a snapshot that exists. A lower floor makes room for the next attempt.
             segments = self._segments
             lower = [
-                at for at in self._snapshots.offsets if segments.local_start < at < floor and at in segments.by_base
+                at
+                for at in self._snapshots.offsets
+                if segments.local_start_offset < at < floor and at in segments.by_base
             ]
             if self._durability.failed is not None or not is_disk_full(error) or not lower:
                 raise
@@ -192,20 +194,20 @@ class Retention:
     def _next_local_floor(self, config: LogConfig, now_ms: int) -> int | None:
         """The first segment that local retention keeps; None if it removes nothing."""
         segments, permitted = self._segments, self._tier.permitted
-        if permitted <= segments.local_start:
+        if permitted <= segments.local_start_offset:
             return None
         limit = min(permitted, self.target_local_start(config, now_ms))
         base: int = next(segments.by_base.irange(maximum=limit, reverse=True))
-        return base if base > segments.local_start else None
+        return base if base > segments.local_start_offset else None
 
-    def _must_roll(self, config: LogConfig, now_ms: int) -> bool:
+    def _must_roll_for_tiering(self, config: LogConfig, now_ms: int) -> bool:
         """Whether the active segment has waited long enough for its upload, or is past the local retention."""
-        active, retention_ms = self._segments.active, config.local_retention()[0]
+        active, retention_ms = self._segments.active, config.local_retention_ms_and_bytes()[0]
         if not active.size or config.remote_log_copy_disable:
             return False
         if self._filling is None:
             # Restarts must not put off the upload. Later segments are timed here, or old records would roll each one.
-            self._filling = active, min(active.first_timestamp(), now_ms) if self._was_filled else now_ms
+            self._filling = active, min(active.first_batch_max_timestamp(), now_ms) if self._was_filled else now_ms
         elif self._filling[0] is not active:
             self._filling = active, now_ms
         since_ms = self._filling[1]
@@ -219,12 +221,12 @@ class Retention:
         self._segments.set_offset_range(offset, self._segments.end)
         if self._state.epochs.truncate_start(offset):
             self._state.write_epochs()
-        self._state.write_state()
+        self._state.write_partition_state()
 
     def _roll_unless_disk_full(self) -> None:
         """Close the active segment, unless the disk is too full for that."""
         try:
-            self._lock.ensure_usable()
+            self._lock.ensure_log_open()
             self._appender.roll()
         except StorageError as error:
             if self._durability.failed is not None or not is_disk_full(error):
@@ -233,33 +235,35 @@ class Retention:
     def first_segment_is_obsolete(self) -> bool:
         """Whether the oldest segment lies wholly below the local start, and is not the active one."""
         by_base = self._segments.by_base
-        return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start
+        return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start_offset
 
-    def _remove_below_start(self) -> None:
+    def _remove_segments_below_start(self) -> None:
         segments, snapshots = self._segments, self._snapshots
-        limit = segments.local_start
+        limit = segments.local_start_offset
         if snapshots.pending:
             # Until that snapshot is written, a start needs the later segments for the producers' state.
-            limit = min(limit, snapshots.newest_up_to(segments.end))
+            limit = min(limit, snapshots.newest_offset_up_to(segments.end))
         number = min(segments.by_base.bisect_right(limit) - 1, REMOVALS_MAX)
         if number <= 0:
             return
         first_kept: int = segments.by_base.peekitem(number)[0]
         try:
             if first_kept not in snapshots.offsets:
-                self._restore_snapshot(first_kept)
+                self._restore_producer_snapshot(first_kept)
             snapshots.sync(first_kept)
         except StorageError as error:
-            segments.store.warn(str(error))  # a segment must go even if it cannot be read, or the disk takes no write
+            segments.store.record_warning(
+                str(error)
+            )  # a segment must go even if it cannot be read, or the disk takes no write
         for _ in range(number):
-            segments.drop_first()
-        snapshots.drop_through(first_kept - 1)
+            segments.drop_oldest_segment()
+        snapshots.drop_at_or_below(first_kept - 1)
         self.unfinished |= number == REMOVALS_MAX
 
-    def _restore_snapshot(self, base: int) -> None:
+    def _restore_producer_snapshot(self, base: int) -> None:
         """Write a snapshot that was given up, while the segments before it are still there."""
         segments = self._segments
-        data = snapshot_at(segments.store, base, segments.active.modified_ms())
+        data = producer_snapshot_at(segments.store, base, segments.active.modified_ms())
         self._snapshots.cancel_pending(base, base)
         try:
             self._snapshots.write(base, data, segments.by_base)

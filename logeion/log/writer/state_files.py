@@ -34,17 +34,17 @@ class StateFiles:
         self._lock = lock
         self._watermark = watermark
         self.epochs: EpochCache = epochs
-        self.epoch: int = max(epoch, epochs.latest)
+        self.epoch: int = max(epoch, epochs.latest_epoch)
         self._fd = -1
 
     def begin_epoch(self, epoch: int) -> None:
         """See ``Log.become_leader``."""
         if epoch < self.epoch:
             raise FencedLeaderEpochError(f"leader epoch {epoch} cannot begin: the log already has epoch {self.epoch}")
-        if self.epochs.assign(epoch, self._segments.end):
+        if self.epochs.record_epoch_start(epoch, self._segments.end):
             self.write_epochs()
         self.epoch = epoch
-        self.write_state()
+        self.write_partition_state()
 
     def draft_epoch_checkpoint(self, epoch: int) -> SyncHandle | None:
         """Write the file of ``begin_epoch`` under a temporary name, so that many logs can share its sync.
@@ -53,13 +53,17 @@ class StateFiles:
         Raises ``StorageError``.
         """
         store, drafted = self._store, EpochCache(self.epochs.entries)
-        if epoch < self.epoch or not self._durability.syncs_epochs or not drafted.assign(epoch, self._segments.end):
+        if (
+            epoch < self.epoch
+            or not self._durability.must_sync_epoch_file
+            or not drafted.record_epoch_start(epoch, self._segments.end)
+        ):
             return None
         handle = SyncHandle(0, self._segments.generation, 0, store.directory, [], store.files)
         fd = store.open_write(NEXT_EPOCHS, create=True, empty=True)
         try:
             store.write(fd, NEXT_EPOCHS, [drafted.encode()], 0)
-            handle.add_file(store.path(NEXT_EPOCHS), fd)
+            handle.add_file(store.file_path(NEXT_EPOCHS), fd)
         finally:
             store.files.close(fd)
         return handle
@@ -67,7 +71,7 @@ class StateFiles:
     def commit_epoch_checkpoint(self, epoch: int) -> None:
         """The sync of ``draft_epoch_checkpoint`` succeeded, so ``begin_epoch`` needs none. Raises ``StorageError``."""
         self._store.rename(NEXT_EPOCHS, names.EPOCHS)
-        self.epochs.assign(epoch, self._segments.end)
+        self.epochs.record_epoch_start(epoch, self._segments.end)
 
     def set_leader_epoch(self, epoch: int) -> None:
         """A follower has appended a batch of this newer leader epoch."""
@@ -79,7 +83,7 @@ class StateFiles:
         records."""
         self._durability.write_epochs(self.epochs.encode())
 
-    def write_state(self) -> None:
+    def write_partition_state(self) -> None:
         """Write epoch, high watermark and log start, in place and without sync.
 
         They must survive a crash of the process, not of the host. After a host crash an older state may come back. Its
@@ -90,7 +94,7 @@ class StateFiles:
             self._overwrite_state_file(self._segments.start, self._segments.floor)
         except StorageError as error:
             # The file then has an older state, which a start can handle.
-            self._store.warn(str(error))
+            self._store.record_warning(str(error))
 
     def persist_after_truncation(self) -> None:
         """Write and sync the state after a cut below the high watermark or log start, before new records are appended.
@@ -113,20 +117,22 @@ class StateFiles:
     def replace_state_file(self) -> None:
         """Write the state as a new file, because its size changes. Raises ``StorageError``."""
         self.close()
-        state = checkpoints.encode_state(self.epoch, self._watermark.offset, self._segments.start, self._segments.floor)
-        self._store.replace(names.STATE, state, durable=True)
+        state = checkpoints.encode_partition_state(
+            self.epoch, self._watermark.offset, self._segments.start, self._segments.floor
+        )
+        self._store.replace_file(names.STATE, state, durable=True)
         self._store.sync_directory()
 
     def _overwrite_state_file(self, start: int, floor: int) -> None:
         if self._lock.resting:
-            self._lock.ensure_usable()
-        state = checkpoints.encode_state(self.epoch, self._watermark.offset, start, floor)
+            self._lock.ensure_log_open()
+        state = checkpoints.encode_partition_state(self.epoch, self._watermark.offset, start, floor)
         if self._fd < 0:
             self._fd = self._store.open_write(names.STATE, create=True)
         try:
             self._store.files.pwritev(self._fd, [state], 0)
         except OSError as error:
-            raise wrap_os_error(error, "write", self._store.path(names.STATE)) from error
+            raise wrap_os_error(error, "write", self._store.file_path(names.STATE)) from error
 
     def close(self) -> None:
         """Close the state file until the next write."""

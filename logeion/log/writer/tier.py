@@ -14,7 +14,7 @@ from ..disk.store import is_disk_full
 from ..formats import checkpoints, names, tier_state
 from ..formats.tier_state import TierState
 from ..restart.durability import Durability
-from ..restart.tier import read_valid_snapshot, snapshot_at
+from ..restart.tier import producer_snapshot_at, read_valid_snapshot
 from .state_files import StateFiles
 
 _NONE = TierState()
@@ -56,14 +56,14 @@ class Tier:
         if not self._durability.recovery_point:
             self._durability.write_recovery_point(0)  # with it, the topic id and the epochs become durable
             segments.store.sync_directory()
-        self.save(self._build_tier_state(floor, tier_id, read_valid_snapshot(segments.store, floor), None))
+        self.save_state(self._build_tier_state(floor, tier_id, read_valid_snapshot(segments.store, floor), None))
         segments.floor = floor
         self._state.replace_state_file()
 
     def disable(self) -> None:
         """Make the log an ordinary one. The caller has moved the log start to the local start."""
         store = self._segments.store
-        store.replace(names.LOG_START, checkpoints.encode_offset(self._segments.start), durable=True)
+        store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(self._segments.start), durable=True)
         self._segments.floor, self.saved, self.permitted = -1, _NONE, -1
         self._state.replace_state_file()
         store.unlink(names.TIER)
@@ -80,24 +80,24 @@ class Tier:
         if newest is not None:
             going = (segments.by_base[old] for old in segments.by_base.irange(maximum=base - 1))
             newest = max([newest, *(segment.retention_timestamp_ms() for segment in going if segment.size)])
-        snapshot = snapshot_at(segments.store, base, now_ms)
+        snapshot = producer_snapshot_at(segments.store, base, now_ms)
         state = self._build_tier_state(base, self.saved.tier_id, snapshot, newest)
         self._sync_directory()  # no power cut may keep the floor and lose its segment
         if not self._save_unless_disk_full(state):
-            self._sync_snapshot(base, snapshot)
+            self._sync_producer_snapshot(base, snapshot)
             self._state.persist_local_floor(base)
         segments.floor = base
-        self._state.write_state()
+        self._state.write_partition_state()
 
     def finish_reset(self) -> None:
         """Write the files of the empty log that ``saved`` describes."""
         self._state.close()
-        self.saved = tier_file.finish_reset(self._segments.store, self.saved) or self.saved
+        self.saved = tier_file.finish_tiered_log_reset(self._segments.store, self.saved) or self.saved
         self._segments.floor = self.saved.floor
 
-    def save(self, state: TierState) -> None:
+    def save_state(self, state: TierState) -> None:
         """Write the file durably."""
-        self._segments.store.replace(names.TIER, tier_state.encode(state), durable=True)
+        self._segments.store.replace_file(names.TIER, tier_state.encode(state), durable=True)
         self.saved = state
         self._sync_directory()
 
@@ -105,23 +105,23 @@ class Tier:
         try:
             self._segments.store.sync_directory()
         except StorageError as error:
-            self._durability.fence_log(error)
+            self._durability.mark_log_failed(error)
             raise
 
     def _save_unless_disk_full(self, state: TierState) -> bool:
         """Retention must be able to make room on a disk that takes no new file."""
         try:
-            self.save(state)
+            self.save_state(state)
         except StorageError as error:
             if self._durability.failed is not None or not is_disk_full(error):
                 raise
             return False
         return True
 
-    def _sync_snapshot(self, base: int, snapshot: bytes) -> None:
+    def _sync_producer_snapshot(self, base: int, snapshot: bytes) -> None:
         store, name = self._segments.store, names.segment_stem(base) + names.SNAPSHOT
-        if not store.files.exists(store.path(name)):
-            store.replace(name, snapshot, durable=True)
+        if not store.files.exists(store.file_path(name)):
+            store.replace_file(name, snapshot, durable=True)
             self._sync_directory()
             return
         fd = store.open_write(name)

@@ -18,7 +18,7 @@ class Watermark:
     def __init__(self, segments: Segments, producer_state: ProducerStateManager, offset: int) -> None:
         self._segments = segments
         self._producer_state = producer_state
-        self.offset: int = min(max(offset, segments.local_start), segments.end)
+        self.offset: int = min(max(offset, segments.local_start_offset), segments.end)
         self._position: tuple[int, int] | None = None
         # The newest batches, which all lie in the segment ``_ends_base``.
         self._ends: list[Placed] = []
@@ -59,8 +59,8 @@ class Watermark:
 
     def clamp_to_end(self, end: int) -> bool:
         """Like ``clamp_to_log_range``, for a log that is about to end at ``end``."""
-        before, self.offset = self.offset, min(max(self.offset, self._segments.local_start), end)
-        self.forget_positions()
+        before, self.offset = self.offset, min(max(self.offset, self._segments.local_start_offset), end)
+        self.clear_cached_positions()
         return self.offset < before
 
     def file_position(self) -> tuple[int, int]:
@@ -78,11 +78,11 @@ class Watermark:
             if found is not None and found.last_offset + 1 == self.offset:
                 self._position = (self._ends_base, found.position + found.size)
             else:
-                self._position = self._segments.position_of(self.offset)
+                self._position = self._segments.segment_and_position_of(self.offset)
         return self._position
 
     @property
-    def last_stable(self) -> int:
+    def last_stable_offset(self) -> int:
         """Where ``read_committed`` readers stop: at the oldest transaction without a marker below the watermark."""
         state = self._producer_state
         return max(
@@ -90,14 +90,14 @@ class Watermark:
             self._segments.start,
         )
 
-    def stable_position(self) -> tuple[int, int]:
+    def last_stable_file_position(self) -> tuple[int, int]:
         """The position of the last stable offset, or of the local start if that is higher. Raises ``StorageError``."""
-        offset = max(self.last_stable, self._segments.floor)
+        offset = max(self.last_stable_offset, self._segments.floor)
         if offset != self._stable_at[0]:
-            self._stable_at = (offset, self._segments.position_of(offset))
+            self._stable_at = (offset, self._segments.segment_and_position_of(offset))
         return self._stable_at[1]
 
-    def forget_positions(self) -> None:
+    def clear_cached_positions(self) -> None:
         """Forget the remembered positions, because segments were rewritten."""
         self._ends.clear()
         self._stable_at = (-1, (0, 0))

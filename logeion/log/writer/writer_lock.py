@@ -31,7 +31,7 @@ class WriterLock:
         # The leader epoch with which the log went to rest.
         self._epoch = -1
 
-    def ensure_usable(self) -> None:
+    def ensure_log_open(self) -> None:
         """Open the log's files if it has rested. Raises the ``StorageError`` that fenced the log, or that of a file."""
         if self._segments.ownership.thread:
             self._segments.ownership.check_current_thread()
@@ -44,7 +44,7 @@ class WriterLock:
             if self.on_wake is not None:
                 self.on_wake()
 
-    def was_used(self) -> bool:
+    def test_and_clear_used(self) -> bool:
         """Whether the log was used since the last call."""
         self._segments.ownership.check_current_thread()
         used, self._used = self._used, False

@@ -52,7 +52,7 @@ def read_long(data: bytes, at: int) -> tuple[int, int]:
     return (zigzag >> 1) ^ -(zigzag & 1), at + 1
 
 
-def read_index(count: int, what: str, data: bytes, at: int) -> tuple[int, int]:
+def read_union_or_enum_index(count: int, what: str, data: bytes, at: int) -> tuple[int, int]:
     """The index of a union's branch or of an enum's symbol."""
     index, at = read_long(data, at)
     if not 0 <= index < count:
@@ -93,16 +93,16 @@ def _read_boolean(data: bytes, at: int) -> tuple[bool, int]:
     return data[at] == 1, at + 1
 
 
-def _float_reader(layout: struct.Struct) -> Read:
+def _make_float_reader(layout: struct.Struct) -> Read:
     unpack, size = layout.unpack_from, layout.size
 
-    def read(data: bytes, at: int) -> tuple[float, int]:
+    def read_float(data: bytes, at: int) -> tuple[float, int]:
         try:
             return unpack(data, at)[0], at + size
         except struct.error:
             raise _truncated_error(size, data, at) from None
 
-    return read
+    return read_float
 
 
 def read_doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
@@ -112,10 +112,10 @@ def read_doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
     return at
 
 
-def block_reader(read_items: ReadItems) -> Read:
+def make_block_reader(read_items: ReadItems) -> Read:
     """The reader of an array or a map. ``read_items`` must limit the items that take no bytes."""
 
-    def read(data: bytes, at: int) -> tuple[list[Any], int]:
+    def read_blocks(data: bytes, at: int) -> tuple[list[Any], int]:
         items: list[Any] = []
         while True:
             count, at = read_long(data, at)
@@ -129,7 +129,7 @@ def block_reader(read_items: ReadItems) -> Read:
             if size != at - start:
                 raise PayloadError(f"a block announces {size:,} bytes and has {at - start:,}")
 
-    return read
+    return read_blocks
 
 
 READERS: dict[str, Read] = {
@@ -137,8 +137,8 @@ READERS: dict[str, Read] = {
     "boolean": _read_boolean,
     "int": read_long,
     "long": read_long,
-    "float": _float_reader(FLOAT),
-    "double": _float_reader(_DOUBLE),
+    "float": _make_float_reader(FLOAT),
+    "double": _make_float_reader(_DOUBLE),
     "bytes": _read_bytes,
     "string": read_string,
 }
@@ -206,7 +206,7 @@ def write_string(out: bytearray, value: Any) -> None:
     out += data
 
 
-def write_doubles(out: bytearray, items: Collection[Any]) -> bool:
+def try_write_doubles(out: bytearray, items: Collection[Any]) -> bool:
     """Writes all items in one call, or returns False if one of them is not a float."""
     if set(map(type, items)) != {float}:
         return False
@@ -233,6 +233,6 @@ def encode_primitive(kind: str, value: Any) -> bytes:
     return bytes(out)
 
 
-def encode_block(items: list[bytes]) -> bytes:
+def encode_array_or_map(items: list[bytes]) -> bytes:
     """An array or a map, from its encoded items."""
     return encode_primitive("long", len(items)) + b"".join(items) + b"\0" if items else b"\0"

@@ -102,7 +102,7 @@ def bytes_to_decimal(scale: int, data: bytes) -> Decimal:
     return Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-scale, _EXACT)
 
 
-def to_text(node: Type, raw: Any) -> str | None:
+def format_logical_value(node: Type, raw: Any) -> str | None:
     """The text for a number or for bytes. None if the type is plain, or if Python cannot express the value."""
     logical = str(node.properties.get("logicalType"))
     if logical in _TIMES_AS_TEXT.get(node.kind, ()):
@@ -117,7 +117,7 @@ def to_text(node: Type, raw: Any) -> str | None:
     return str(UUID(bytes=raw)) if _is_uuid(node) else None
 
 
-def from_text(node: Type, value: Any) -> Any:
+def parse_logical_value(node: Type, value: Any) -> Any:
     """The number or the bytes for what a person wrote. A value of a plain type comes back as it is."""
     logical = str(node.properties.get("logicalType"))
     if logical in _TIMES_AS_TEXT.get(node.kind, ()) and isinstance(value, str):
@@ -130,7 +130,7 @@ def from_text(node: Type, value: Any) -> Any:
                 f'{format_json_preview(value)} is no {logical}; write it as "{_EXAMPLES[family]}"'
             ) from None
     if _is_decimal(node):
-        return _decimal_bytes(node, value)
+        return _encode_decimal(node, value)
     if _is_uuid(node):
         try:
             return UUID(str(value)).bytes
@@ -150,7 +150,7 @@ def _is_decimal(node: Type) -> bool:
     return type(precision) is type(scale) is int and 0 <= scale <= precision <= _DIGITS_MAX >= node.size
 
 
-def _decimal_bytes(node: Type, value: Any) -> bytes:
+def _encode_decimal(node: Type, value: Any) -> bytes:
     precision, scale = node.properties["precision"], node.properties.get("scale", 0)
     if not _NUMBER.fullmatch(str(value)):
         raise PayloadError(f'{format_json_preview(value)} is no decimal; write it as "12.50"')

@@ -35,9 +35,9 @@ def parse_types(document: Any, known: dict[str, Type], stored: bool) -> tuple[Ty
     """
     document = _validate_structure(document, "")
     try:
-        return _Builder(known, stored).build(document)
+        return _Builder(known, stored).build_types(document)
     except _UnknownTypeError:
-        return _Builder(known, stored).build(move_definitions_to_first_use(document))
+        return _Builder(known, stored).build_types(move_definitions_to_first_use(document))
 
 
 def _invalid_schema_error(path: str, what: str) -> InvalidSchemaError:
@@ -85,7 +85,7 @@ class _Builder:
         self._known = known
         self._defined: dict[str, Type] = {}
 
-    def build(self, document: Any) -> tuple[Type, dict[str, Type]]:
+    def build_types(self, document: Any) -> tuple[Type, dict[str, Type]]:
         return self._build_type(document, "", ""), self._defined
 
     def _build_type(self, node: Any, namespace: str, path: str) -> Type:

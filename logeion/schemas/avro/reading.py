@@ -12,8 +12,16 @@ from typing import Any
 
 from ..errors import PayloadError
 from ..limits import PAYLOAD_DEPTH_MAX, VALUES_WITHOUT_BYTES_MAX
-from .binary import FLOAT, READERS, block_reader, read_fixed, read_index, read_string, read_whole_payload
-from .logical import to_text
+from .binary import (
+    FLOAT,
+    READERS,
+    make_block_reader,
+    read_fixed,
+    read_string,
+    read_union_or_enum_index,
+    read_whole_payload,
+)
+from .logical import format_logical_value
 from .types import Type
 
 # A byte can be the only one of several nested records, and can have nulls as its neighbours.
@@ -44,10 +52,10 @@ class _Reader:
                 raise PayloadError(f"{value} is too large for an int")
             return _to_json_value(node, value) if self._keep else None, at
         if kind == "enum":
-            index, at = read_index(len(node.symbols), "symbol", data, at)
+            index, at = read_union_or_enum_index(len(node.symbols), "symbol", data, at)
             return node.symbols_in_order[index], at
         if kind == "union":
-            index, at = read_index(len(node.inner), "branch", data, at)
+            index, at = read_union_or_enum_index(len(node.inner), "branch", data, at)
             branch = node.inner[index]
             value, at = self.read_value(branch, depth, data, at)
             return {branch.branch_name: value} if self._keep and branch.kind != "null" and is_ambiguous_union(
@@ -82,7 +90,7 @@ class _Reader:
                     items.append((key, value) if is_map else value)
             return at
 
-        items, at = block_reader(read_items)(data, at)
+        items, at = make_block_reader(read_items)(data, at)
         return dict(items) if is_map else items, at
 
 
@@ -92,7 +100,7 @@ def is_ambiguous_union(union: Type) -> bool:
 
 
 def _to_json_value(node: Type, value: Any) -> Any:
-    if node.properties and (text := to_text(node, value)):
+    if node.properties and (text := format_logical_value(node, value)):
         return text
     if type(value) is float:
         return _float_for_json(value, node.kind)

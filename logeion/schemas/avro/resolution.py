@@ -62,7 +62,7 @@ class Resolution:
             )
         elif reader.kind == "record":
             for name, field in reader.fields.items():
-                yield from prepend_path(name, self._check_field(name, field, writer))
+                yield from prepend_path(name, self._field_incompatibilities(name, field, writer))
         elif reader.kind == "enum":
             yield from self._check_enum_symbols(reader, writer)
         elif reader.size != writer.size:
@@ -88,7 +88,7 @@ class Resolution:
             )
         ]
 
-    def _check_field(self, name: str, field: Field, writer: Type) -> list[Incompatibility]:
+    def _field_incompatibilities(self, name: str, field: Field, writer: Type) -> list[Incompatibility]:
         self._budget.spend(1 + len(field.aliases))
         written = [known for known in dict.fromkeys([name, *field.aliases]) if known in writer.fields]
         if len(written) > 1:

@@ -32,7 +32,7 @@ class AvroSchema(Schema):
         self.root: Type = root
         self._defined: dict[str, Type] = defined
         if not stored:
-            self._check_defaults()
+            self._check_field_defaults()
         self.text: str = self._format_schema(normalize=False)
 
     def normalized_text(self) -> str:
@@ -56,11 +56,11 @@ class AvroSchema(Schema):
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
         return read_payload(self.root, self.with_length_prefix(payload), keep=True)
 
-    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+    def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
         read_payload(self.root, self.with_length_prefix(payload), keep=False)
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
-        payload = Writer().write(self.root, value)
+        payload = Writer().encode_value(self.root, value)
         if self.root.kind != "bytes":
             return payload
         bare = payload[read_long(payload, 0)[1] :]
@@ -68,7 +68,7 @@ class AvroSchema(Schema):
         return (b"\xff" if bare[0] >= 0x80 else b"\0") + bare if self._has_length_prefix(bare) else bare
 
     @property
-    def is_single_decimal(self) -> bool:
+    def is_top_level_decimal(self) -> bool:
         """Whether it is the schema that Logeion's client makes of a ``Decimal``. Connect's has more properties."""
         properties = self.root.properties
         is_decimal = self.root.kind == "bytes" and properties.get("logicalType") == "decimal"
@@ -84,7 +84,7 @@ class AvroSchema(Schema):
 
     def _has_length_prefix(self, payload: bytes) -> bool:
         """Logeion's client writes a single decimal with its length. Only a decimal above 63 bytes needs two for it."""
-        return self.is_single_decimal and any(
+        return self.is_top_level_decimal and any(
             payload[size:] and encode_primitive("bytes", payload[size:]) == payload for size in (1, 2)
         )
 
@@ -92,13 +92,13 @@ class AvroSchema(Schema):
         elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
         return dump_json(Printer(elsewhere, normalize, as_java).type_to_json(self.root))
 
-    def _check_defaults(self) -> None:
+    def _check_field_defaults(self) -> None:
         writer = Writer()
         for record in self._defined.values():
             for name, field in record.fields.items():
                 try:
                     if "default" in field.properties:
-                        writer.write(field.type, field.properties["default"], plain=True)
+                        writer.encode_value(field.type, field.properties["default"], plain=True)
                 except PayloadError as error:
                     raise InvalidSchemaError(
                         f"field {shorten_text(name)} of {shorten_text(record.name)}: the default does not fit the type "

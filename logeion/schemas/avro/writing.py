@@ -9,8 +9,8 @@ from typing import Any
 
 from ..errors import PayloadError, format_json_preview, shorten_text
 from ..limits import PAYLOAD_DEPTH_MAX, Budget
-from .binary import encode_block, encode_primitive
-from .logical import from_text
+from .binary import encode_array_or_map, encode_primitive
+from .logical import parse_logical_value
 from .reading import is_ambiguous_union
 from .types import Type
 
@@ -26,47 +26,47 @@ class Writer:
         self._tried: dict[tuple[Type, int, bool], tuple[Any, bytes | PayloadError]] = {}
         self._defaults = Budget("filling in the defaults", "give the nested records smaller defaults")
 
-    def write(self, node: Type, value: Any, plain: bool = False, depth: int = 0) -> bytes:
+    def encode_value(self, node: Type, value: Any, plain: bool = False, depth: int = 0) -> bytes:
         if plain:
             self._defaults.spend()
         if node.kind == "union":
-            return self._write_union(node, value, plain, depth)
+            return self._encode_union(node, value, plain, depth)
         if node.kind not in ("record", "array", "map"):
-            return _encode_scalar(node, value if plain or not node.properties else from_text(node, value))
+            return _encode_scalar(node, value if plain or not node.properties else parse_logical_value(node, value))
         if depth >= PAYLOAD_DEPTH_MAX:
             raise PayloadError(f"the value is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
         expected: type[Any] = list if node.kind == "array" else dict
         if not isinstance(value, expected):
             raise _type_mismatch_error(node, value)
         if node.kind == "record":
-            return self._write_record(node, value, plain, depth + 1)
+            return self._encode_record(node, value, plain, depth + 1)
         parts = []
         for key, item in enumerate(value) if node.kind == "array" else value.items():
             prefix = _encode_scalar(_KEY, key) if node.kind == "map" else b""
-            parts.append(prefix + self._write_child(key, node.inner[0], item, plain, depth + 1))
-        return encode_block(parts)
+            parts.append(prefix + self._encode_child(key, node.inner[0], item, plain, depth + 1))
+        return encode_array_or_map(parts)
 
-    def _write_child(self, step: str | int, node: Type, value: Any, plain: bool, depth: int) -> bytes:
+    def _encode_child(self, step: str | int, node: Type, value: Any, plain: bool, depth: int) -> bytes:
         try:
-            return self.write(node, value, plain, depth)
+            return self.encode_value(node, value, plain, depth)
         except PayloadError as error:
             raise error.prepend_path(step) from None
 
-    def _write_record(self, node: Type, value: dict[str, Any], plain: bool, depth: int) -> bytes:
+    def _encode_record(self, node: Type, value: dict[str, Any], plain: bool, depth: int) -> bytes:
         for name in () if plain else value:
             if name not in node.fields:
                 raise PayloadError(f"{shorten_text(node.name)} has no such field").prepend_path(str(name))
         parts = []
         for name, field in node.fields.items():
             if name in value:
-                parts.append(self._write_child(name, field.type, value[name], plain, depth))
+                parts.append(self._encode_child(name, field.type, value[name], plain, depth))
             elif "default" in field.properties:
-                parts.append(self._write_child(name, field.type, field.properties["default"], True, depth))
+                parts.append(self._encode_child(name, field.type, field.properties["default"], True, depth))
             else:
                 raise PayloadError("the field is missing and has no default").prepend_path(name)
         return b"".join(parts)
 
-    def _write_union(self, node: Type, value: Any, plain: bool, depth: int) -> bytes:
+    def _encode_union(self, node: Type, value: Any, plain: bool, depth: int) -> bytes:
         tries = [(position, value) for position in range(len(node.inner))]
         if not plain and isinstance(value, dict) and len(value) == 1:
             named = [
@@ -96,7 +96,7 @@ class Writer:
         key = (branch, id(value), plain)
         if key not in self._tried:
             try:
-                self._tried[key] = value, self.write(branch, value, plain, depth)
+                self._tried[key] = value, self.encode_value(branch, value, plain, depth)
             except PayloadError as error:
                 self._tried[key] = value, error
         return self._tried[key][1]

@@ -80,14 +80,16 @@ class Inclusion:
         reader, writers = pair
         self._open.append(pair)
         found = (
-            reason for shape in split_into_shapes(writers, self._budget) for reason in self._check_shape(reader, shape)
+            reason
+            for shape in split_into_shapes(writers, self._budget)
+            for reason in self._shape_incompatibilities(reader, shape)
         )
         self._known[pair] = list(dict.fromkeys(islice(found, REASONS_MAX)))
         self._open.pop()
         if self._known[pair]:
             self._waiting |= self._relying.pop(pair, {})
 
-    def _check_shape(self, reader: Node, shape: Shape) -> Reasons:
+    def _shape_incompatibilities(self, reader: Node, shape: Shape) -> Reasons:
         self._budget.spend(1 + len(shape.parts) // 5)
         if any(self._likeness.are_equivalent(reader, part) for part in shape.parts):
             return
@@ -98,7 +100,7 @@ class Inclusion:
             yield roles.make_incompatibility("TYPE_NARROWED", what, f'Add "{kind}" to the types', "Keep the old types")
             return
         if "enum" in keywords:
-            yield from self._check_enum(reader, shape)
+            yield from self._enum_incompatibilities(reader, shape)
         for keyword in stricter_keywords(keywords, shape):
             yield roles.make_incompatibility(
                 re.sub("([A-Z])", r"_\1", keyword).upper() + "_NARROWED",
@@ -108,22 +110,22 @@ class Inclusion:
                 f'Keep the old "{keyword}"',
             )
         if shape.kind == "object":
-            yield from self._check_required(keywords, shape)
-            yield from self._check_properties(keywords, shape)
+            yield from self._required_incompatibilities(keywords, shape)
+            yield from self._all_property_incompatibilities(keywords, shape)
         elif shape.kind == "array":
             yield from self._check_array_items(keywords, shape)
         for part in keywords.get("allOf", ()):
-            yield from self._check_shape(part, shape)
+            yield from self._shape_incompatibilities(part, shape)
         for keyword in ("anyOf", "oneOf"):
             if keyword in keywords:
-                yield from self._check_branches(keyword, keywords[keyword], shape)
+                yield from self._branch_incompatibilities(keyword, keywords[keyword], shape)
         for keyword in self._changed_keywords(reader, shape):
             what = f'"{keyword}" of {roles.reader_label} may refuse what {roles.writer_label} allows'
             yield roles.make_incompatibility(
                 "KEYWORD_CHANGED", what, f'Keep "{keyword}" and what it applies to as they were'
             )
 
-    def _check_enum(self, reader: Node, shape: Shape) -> Reasons:
+    def _enum_incompatibilities(self, reader: Node, shape: Shape) -> Reasons:
         roles = self._roles
         if reader not in self._enums:
             self._enums[reader] = set(map(json_equality_key, reader.keywords["enum"]))
@@ -137,10 +139,10 @@ class Inclusion:
             what = f"{roles.reader_label} lacks the value {format_json_preview(shape.only[0])}"
             yield roles.make_incompatibility("ENUM_NARROWED", what, 'Keep the value in "enum"', "Leave the value out")
 
-    def _check_branches(self, keyword: str, branches: list[Node], shape: Shape) -> Reasons:
+    def _branch_incompatibilities(self, keyword: str, branches: list[Node], shape: Shape) -> Reasons:
         near = []
         for branch in self._likeness.candidate_branches(branches, shape):
-            reasons = list(islice(self._check_shape(branch, shape), REASONS_MAX))
+            reasons = list(islice(self._shape_incompatibilities(branch, shape), REASONS_MAX))
             if not reasons:
                 return
             if reasons[0].field or reasons[0].rule != "TYPE_NARROWED":
@@ -166,7 +168,7 @@ class Inclusion:
                 self._cached_incompatibilities(_item_schema_at(keywords, position), *_nodes_with_constraints(written)),
             )
 
-    def _check_required(self, keywords: dict[str, Any], shape: Shape) -> Reasons:
+    def _required_incompatibilities(self, keywords: dict[str, Any], shape: Shape) -> Reasons:
         roles = self._roles
         present = {name for names in shape.keyword_values("required") for name in names}
         self._budget.spend((len(present) + len(keywords.get("required", ()))) // 10)
@@ -187,10 +189,10 @@ class Inclusion:
                     "DEPENDENCY_ADDED", what, "Remove the dependency", "Keep the dependency", name
                 )
 
-    def _check_properties(self, keywords: dict[str, Any], shape: Shape) -> Reasons:
+    def _all_property_incompatibilities(self, keywords: dict[str, Any], shape: Shape) -> Reasons:
         declared = dict.fromkeys(name for by_name in shape.keyword_values("properties") for name in by_name)
         for name in declared | keywords.get("properties", {}):
-            yield from prepend_path(name, self._check_property(keywords, shape, name, name in declared))
+            yield from prepend_path(name, self._property_incompatibilities(keywords, shape, name, name in declared))
         patterns = keywords.get("patternProperties", {})
         for pattern, reader in (*patterns.items(), (None, keywords.get("additionalProperties", ANYTHING))):
             for written in product(
@@ -213,7 +215,7 @@ class Inclusion:
                 ),
             )
 
-    def _check_property(self, keywords: dict[str, Any], shape: Shape, name: str, declared: bool) -> Reasons:
+    def _property_incompatibilities(self, keywords: dict[str, Any], shape: Shape, name: str, declared: bool) -> Reasons:
         roles = self._roles
         written = _nodes_with_constraints(
             [node for part in shape.parts for node in self._subschemas_for_property(part.keywords, name)]

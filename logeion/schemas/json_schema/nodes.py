@@ -100,12 +100,12 @@ def normalize_for_validator(value: Any, draft: int = 7) -> Any:
 def _escape_lenient_pattern(pattern: str) -> str:
     r"""With a backslash for each bracket that opens or closes nothing, and for the hyphen in ``[\w-.]``."""
 
-    def escape_token(token: re.Match[str]) -> str:
+    def escape_regex_token(token: re.Match[str]) -> str:
         if token[0].startswith("["):
             return re.sub(r"(\\[wds])-(?!\])|\\.", lambda m: rf"{m[1]}\-" if m[1] else m[0], token[0])
         return f"\\{token[0]}" if len(token[0]) == 1 else token[0]
 
-    return _PATTERN_PART.sub(escape_token, pattern)
+    return _PATTERN_PART.sub(escape_regex_token, pattern)
 
 
 def detect_draft_version(document: Any, otherwise: int = 7) -> int:

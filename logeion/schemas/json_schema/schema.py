@@ -106,7 +106,7 @@ class JsonSchema(Schema):
             raise PayloadError(f"the payload is not JSON: {error}") from None
         return value
 
-    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+    def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
         value = self.decode(payload)
         if self._validator.is_valid(value):
             return
@@ -120,7 +120,7 @@ class JsonSchema(Schema):
             payload = json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
         except (TypeError, ValueError, RecursionError) as error:
             raise PayloadError(f"the value cannot be written as JSON: {error}") from None
-        self.check(payload)
+        self.validate_payload(payload)
         return payload
 
 

@@ -40,7 +40,9 @@ def split_into_shapes(nodes: tuple[Node, ...], budget: Budget) -> Iterator[Shape
         if enums := [{json_equality_key(value): value for value in values} for values in whole.keyword_values("enum")]:
             budget.spend(sum(map(len, enums)) // 10)
             values = [value for key, value in enums[0].items() if all(key in other for other in enums)]
-            yield from (Shape(parts, _kind_of(value), (value,)) for value in values if _kind_of(value) in kinds)
+            yield from (
+                Shape(parts, _json_type_of(value), (value,)) for value in values if _json_type_of(value) in kinds
+            )
             continue
         for kind in kinds:
             if kind in _ALL_VALUES:
@@ -72,7 +74,7 @@ def _expand_alternatives(nodes: tuple[Node, ...], budget: Budget) -> Iterator[tu
             stack.append(((*parts, node), choices[1:] + more))
 
 
-def _kind_of(value: Any) -> str:
+def _json_type_of(value: Any) -> str:
     if isinstance(value, float):
         return "integer" if value.is_integer() else "fraction"
     return {bool: "boolean", int: "integer", str: "string", list: "array", dict: "object"}.get(type(value), "null")

@@ -16,7 +16,7 @@ _GOOGLES = re.compile(r"google/(protobuf|type)/[a-z_]{1,40}\.proto")
 _META_NUMBER = 1088
 
 
-def is_built_in(name: str) -> bool:
+def is_built_in_import(name: str) -> bool:
     """Whether clients leave the reference for this import out."""
     return name.startswith(("google/protobuf/", "google/type/", "confluent/"))
 

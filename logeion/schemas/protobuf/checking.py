@@ -30,7 +30,7 @@ class Checker:
         self.slots: int = 0
         self.has_unknown: bool = False
 
-    def check(self, name: str) -> None:
+    def validate_as_message(self, name: str) -> None:
         self._check_message(self._messages[name], len(self._payload), 0, 1)
 
     def _check_message(self, message: Message, end: int, group: int, depth: int) -> None:

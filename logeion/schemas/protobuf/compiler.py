@@ -50,7 +50,7 @@ def declares_map_entries(text: str) -> bool:
     return any(token["entry"] for token in _TOKEN.finditer(text))
 
 
-def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescriptorProto:
+def compile_with_protoc(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescriptorProto:
     tools = find_spec("grpc_tools")
     if tools is None or tools.origin is None:
         raise MissingExtraError("A Protobuf schema as text", "protobuf")
@@ -86,7 +86,7 @@ def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescr
     return file
 
 
-def check_depth(text: str) -> None:
+def check_nesting_depth(text: str) -> None:
     depth = 0
     for token in _TOKEN.finditer(text):
         depth = max(depth + bool(token["open"]) - bool(token["close"]), 0)

@@ -70,7 +70,7 @@ def with_map_entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
     return copy
 
 
-def with_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
+def with_map_entry_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
     """A copy in which each entry in front of a message has gone behind it, and an empty message keeps its position.
 
     Where that is impossible, the printer writes the map out.
@@ -87,8 +87,8 @@ def with_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
     return copy
 
 
-def without_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
-    """The reverse of ``with_placeholders``."""
+def without_map_entry_placeholders(file: FileDescriptorProto) -> FileDescriptorProto:
+    """The reverse of ``with_map_entry_placeholders``."""
     copy = FileDescriptorProto.FromString(file.SerializeToString())
     for _, message in all_messages(copy):
         nested, end = list(message.nested_type), _end_of_declared_messages(message)

@@ -19,12 +19,12 @@ from google.protobuf.message import DecodeError, EncodeError
 
 from ..compatibility import REASONS_MAX
 from ..errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, format_json_preview, shorten_text
-from ..limits import check_size
+from ..limits import check_schema_size
 from ..schema import Incompatibility, Roles, Schema, Spellings, transitive_references
 from .any_values import AnyTypes
 from .built_in import load_built_in_file
 from .checking import Checker
-from .compiler import NO_FILES, candidate_import_names, check_depth, compile_text, declares_map_entries
+from .compiler import NO_FILES, candidate_import_names, check_nesting_depth, compile_with_protoc, declares_map_entries
 from .evolution import Evolution
 from .messages import FILE_NAME, Message, all_messages, messages_by_name
 from .options import CARRIER_FILE, build_option_carrier_file, rewrite_options_for_protoc
@@ -36,8 +36,8 @@ from .positions import (
     has_ambiguous_paths,
     maps_shift_index_paths,
     with_map_entries_last,
-    with_placeholders,
-    without_placeholders,
+    with_map_entry_placeholders,
+    without_map_entry_placeholders,
 )
 from .printing import Printer, json_name
 
@@ -74,13 +74,13 @@ class ProtobufSchema(Schema):
             if stored:
                 return
             text = self.text  # it must compile, because a registry stores this text
-            check_size(text)
+            check_schema_size(text)
         file = self._compile_to_descriptor(text)
         self._short_maps = maps_shift_index_paths(file) and not declares_map_entries(text)
         if stored and self._short_maps:
             self._counting = DESCRIPTOR_FIRST
         self._as_sent = _normalize_descriptor(file)
-        self._load_descriptor(file if self._has_two_index_schemes else without_placeholders(file))
+        self._load_descriptor(file if self._has_two_index_schemes else without_map_entry_placeholders(file))
         if (
             self._has_two_index_schemes
             and has_ambiguous_paths(file)
@@ -96,12 +96,12 @@ class ProtobufSchema(Schema):
         return self._counting != FILE_NAME
 
     def _compile_to_descriptor(self, text: str) -> FileDescriptorProto:
-        check_depth(text)
+        check_nesting_depth(text)
         imports = self._resolve_imports([*self.references, *sorted(candidate_import_names(text))])
         if (mended := rewrite_options_for_protoc(text, imports)) != text:
             imports |= self._resolve_imports(["confluent/meta.proto", *build_option_carrier_file().dependency])
             imports[CARRIER_FILE] = build_option_carrier_file()
-        file = compile_text(mended, imports.values())
+        file = compile_with_protoc(mended, imports.values())
         if mended != text and file.dependency[-1:] == [CARRIER_FILE]:
             del file.dependency[-1]
         return file
@@ -152,7 +152,9 @@ class ProtobufSchema(Schema):
         return self._format_schema(self.file, True, self._has_two_index_schemes)
 
     def _format_schema(self, file: FileDescriptorProto, normalize: bool, short_maps: bool) -> str:
-        return Printer(file if short_maps else with_placeholders(file), self._pool, normalize, short_maps).format_file()
+        return Printer(
+            file if short_maps else with_map_entry_placeholders(file), self._pool, normalize, short_maps
+        ).format_file()
 
     def equivalent_texts(self, normalize: bool) -> Spellings:
         """A client seeks a version with the positions that it writes. It accepts a text that is counted in two ways."""
@@ -179,7 +181,7 @@ class ProtobufSchema(Schema):
         moved = copy.copy(self)
         vars(moved).pop("index_paths", None)
         moved._counting = FILE_NAME
-        moved._load_descriptor(without_placeholders(with_map_entries_last(self._as_sent)))
+        moved._load_descriptor(without_map_entry_placeholders(with_map_entries_last(self._as_sent)))
         return moved
 
     def serialized_text(self) -> str:
@@ -200,7 +202,7 @@ class ProtobufSchema(Schema):
         for name in names:
             checker = Checker(self._messages_by_name, payload)
             with suppress(PayloadError):
-                checker.check(name)
+                checker.validate_as_message(name)
                 has_unknown[name] = checker.has_unknown
         return sorted(has_unknown, key=has_unknown.__getitem__) or names[:1]
 
@@ -238,8 +240,8 @@ class ProtobufSchema(Schema):
             islice(evolution.find_incompatibilities(name for name, _ in all_messages(writer.file)), REASONS_MAX)
         )
 
-    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
-        Checker(self._messages_by_name, payload).check(self.candidate_record_names(indexes, payload)[0])
+    def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+        Checker(self._messages_by_name, payload).validate_as_message(self.candidate_record_names(indexes, payload)[0])
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
         name, *others = self.candidate_record_names(indexes, payload)
@@ -247,7 +249,7 @@ class ProtobufSchema(Schema):
             self._warned.add(doubt)
             log.warning("%s", doubt)
         checker = Checker(self._messages_by_name, payload)
-        checker.check(name)
+        checker.validate_as_message(name)
         if checker.slots > _SLOTS_MAX:
             raise PayloadError(f"the payload's messages have more than {_SLOTS_MAX:,} fields, too many to decode")
         message = self._new_message(indexes, payload)
@@ -255,7 +257,7 @@ class ProtobufSchema(Schema):
             message.ParseFromString(payload)
         except (*_REFUSED, RecursionError) as error:
             raise PayloadError(shorten_text(str(error), 300)) from None
-        return as_json(message)
+        return message_to_json_value(message)
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         message = self._new_message(indexes)
@@ -277,7 +279,7 @@ class ProtobufSchema(Schema):
         return message_factory.GetMessageClass(self.message_descriptor(indexes, payload))()
 
 
-def as_json(message: Any) -> Any:
+def message_to_json_value(message: Any) -> Any:
     """The message as a value that JSON can hold. Raises PayloadError."""
     pool = message.DESCRIPTOR.file.pool
     try:

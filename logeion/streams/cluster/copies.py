@@ -15,7 +15,7 @@ from .reader import Span
 log: logging.Logger = logging.getLogger("logeion.streams")
 
 
-def wall_ms() -> int:
+def wall_clock_ms() -> int:
     """The time of day."""
     return time.time_ns() // 1_000_000
 
@@ -29,7 +29,7 @@ class Copy:
         """Empties a store that cannot be continued."""
         self.store: Store = store
         self.spans: Mapping[TopicPartition, Span] = spans
-        known, now_ms = store.read_partition_positions(), wall_ms()
+        known, now_ms = store.read_partition_positions(), wall_clock_ms()
         for tp, span in spans.items():
             if (place := known.get(tp)) is None:
                 continue
@@ -60,15 +60,15 @@ class Copy:
         """Writes the rows of fetched records."""
         place = self.places[tp]
         if fetched.offset > place.offset:
-            place = Place(place.topic_id, fetched.offset, place.complete_ms if fetched.lag else wall_ms())
-            self.store.write({tp.topic: rows}, {tp: place})
+            place = Place(place.topic_id, fetched.offset, place.complete_ms if fetched.lag else wall_clock_ms())
+            self.store.write_rows_and_offsets({tp.topic: rows}, {tp: place})
             self.places[tp] = place
 
     def write_committed_rows(self, rows: Mapping[str, Mapping[bytes, Row]], ends: Mapping[TopicPartition, int]) -> None:
         """Writes the rows of the task's own commit, whose records lie before ``ends``."""
-        now_ms = wall_ms()
+        now_ms = wall_clock_ms()
         # The broker may not name the offset of a repeated batch. The next start then reads some records again.
         self.places = {
             tp: Place(place.topic_id, max(place.offset, ends.get(tp, 0)), now_ms) for tp, place in self.places.items()
         }
-        self.store.write(rows, self.places)
+        self.store.write_rows_and_offsets(rows, self.places)

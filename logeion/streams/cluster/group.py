@@ -80,7 +80,7 @@ class Group:
         """
         if lost := [claim.tp.partition for claim in claims if claim.gone]:
             raise IllegalGenerationError(f"group {self.member.group!r} has taken the tasks {lost} from this process")
-        return GroupIdentity(self.member.group, *self.member.identity[:3])
+        return GroupIdentity(self.member.group, *self.member.membership_identity[:3])
 
     def mark_identity_stale(self, identity: GroupIdentity) -> None:
         """Notes that the coordinator has refused this identity. Work is in vain until a heartbeat has found out why."""

@@ -36,13 +36,13 @@ class Metrics:
 
     def on_commit(self, machine: Machine) -> None:
         """Call it before ``Machine.on_committed``."""
-        for topic, count in machine.processed_counts.items():
+        for topic, count in machine.uncommitted_record_counts.items():
             telemetry.CONSUMED.add(count, self._group, topic)
         for failure in machine.failures:
             telemetry.FAILED.add(1, self._group, failure.topic, failure.error_type)
         telemetry.LATE.add(machine.late_record_stats[0], self._group)
 
-    def close(self) -> None:
+    def clear_gauges(self) -> None:
         """Withdraws the gauges. A traceback may keep this object alive."""
         self._lags = self._to_restore = {}
 

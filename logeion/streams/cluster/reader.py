@@ -72,7 +72,7 @@ class Reader:
         for tp in partitions:
             self._consumer.drop(tp)
 
-    def fail(self, error: LogeionError) -> None:
+    def fail_next_poll(self, error: LogeionError) -> None:
         """Makes ``poll`` raise this error."""
         self._consumer.fail(error)
 

@@ -52,7 +52,7 @@ class Repartitioning:
                 return await self.fetch_end_offsets(*origins)
         return None
 
-    async def delete_before(self, offsets: Mapping[int, int], *, at_once: bool) -> None:
+    async def delete_records_before(self, offsets: Mapping[int, int], *, at_once: bool) -> None:
         """Deletes up to these committed offsets, once a minute or ``at_once``. A failure only costs disk space."""
         if not at_once and clock.now() < self._next_delete:
             return

@@ -39,12 +39,12 @@ from ..task.changelogs import global_table_rows, latest_rows_by_key
 from ..task.inputs import Fetched
 from ..task.keys import KeyCheck
 from . import layout, own_offsets
-from .copies import Copy, log, wall_ms
+from .copies import Copy, log, wall_clock_ms
 from .group import Group
 from .metrics import Metrics
 from .reader import Reader, Span
 from .repartitioning import Repartitioning
-from .table_warnings import TableWarnings, table_topics
+from .table_warnings import TableWarnings, table_source_topics
 from .tails import Tails
 from .tasks import OwnedTask
 from .writer import Writer
@@ -98,7 +98,7 @@ class Runtime:
         self._busy = False
         self._aborts = 0  # since the last commit
         self._notices = Notices()
-        self._clock_steps = ClockSteps(wall_ms(), clock.now())
+        self._clock_steps = ClockSteps(wall_clock_ms(), clock.now())
         self._metrics = Metrics(processor.name)
         self._keys: KeyCheck | None = None
         self._tails: Tails | None = None
@@ -113,7 +113,7 @@ class Runtime:
             while not stopped():
                 try:
                     if self._run_commit_cycle():
-                        warn_of_overdue_timers(self._processor, self._running_machines(), wall_ms())
+                        warn_of_overdue_timers(self._processor, self._running_machines(), wall_clock_ms())
                         break
                 except (DamagedError, errors.OffsetOutOfRangeError) as error:
                     # The start of a task rebuilds its file, or says why it cannot go on.
@@ -124,14 +124,14 @@ class Runtime:
             try:
                 self._run_blocking(self._closing.aclose())
             finally:
-                self._metrics.close()
+                self._metrics.clear_gauges()
                 for task in self._tasks.values():
                     task.close()
                 if self._everywhere is not None:
                     self._everywhere.store.close()
 
     def _run_blocking(self, work: Coroutine[Any, Any, T]) -> T:
-        return self._background.run(work)
+        return self._background.run_and_wait(work)
 
     def _call_soon_on_loop(self, function: Callable[..., object], *arguments: object) -> None:
         """Has the client's loop call ``function``, before anything that is asked of it later."""
@@ -143,7 +143,7 @@ class Runtime:
         await cluster.start()
         self._topics = await layout.prepare_topics(cluster, processor)
         self._partitions = len(self._topics[processor.first_input].partitions)
-        retentions = {topic: await fetch_retention(cluster, topic) for topic in table_topics(processor)}
+        retentions = {topic: await fetch_retention(cluster, topic) for topic in table_source_topics(processor)}
         self._tables = TableWarnings(processor, retentions)
         self._offsets = GroupOffsets(cluster)
         self._schemas = Readers(cluster)
@@ -155,7 +155,7 @@ class Runtime:
         self._reads = {topic.name: self._schemas.decoder_for_topic(topic) for topic in topics}
         self._reader = Reader(cluster)
         closing.push_async_callback(self._reader.close)
-        closing.callback(asyncio.create_task(self._watch_topics()).cancel)
+        closing.callback(asyncio.create_task(self._fail_on_topic_change()).cancel)
         self._repartitioning = Repartitioning(cluster, processor, self._partitions)
         closing.push_async_callback(self._repartitioning.close)
         if processor.check_keys and processor.states:
@@ -164,7 +164,9 @@ class Runtime:
                 self._tails = Tails(cluster, self._schemas, processor, self._partitions)
                 await self._tails.sample_newest_keys()
                 closing.callback(asyncio.create_task(self._tails.sample_keys_forever()).cancel)
-        self._group = Group(cluster, processor, settings.instance_id, settings.session_timeout_ms, self._reader.fail)
+        self._group = Group(
+            cluster, processor, settings.instance_id, settings.session_timeout_ms, self._reader.fail_next_poll
+        )
         closing.push_async_callback(self._group.close)
         if settings.leaves:
             self._group.member.leave_at_close()
@@ -179,8 +181,8 @@ class Runtime:
                 tp: span.end for tp, span in spans.items() if span.end > span.start and tp.topic != processor.exchange
             }
 
-    async def _watch_topics(self) -> None:
-        self._reader.fail(await layout.wait_for_topic_change(self._cluster, self._processor, self._topics))
+    async def _fail_on_topic_change(self) -> None:
+        self._reader.fail_next_poll(await layout.wait_for_topic_change(self._cluster, self._processor, self._topics))
 
     async def _adopt_new_partitions(self) -> None:
         self._topics = await layout.prepare_topics(self._cluster, self._processor)
@@ -199,13 +201,13 @@ class Runtime:
         self._fetch_and_dispatch(0 if self._busy else STARTING_WAIT_S if starting else WAIT_S)
         until = clock.now() + COMMIT_S
         try:
-            while not self._run_machines(until) and clock.now() < until and self._fetch_and_dispatch(0):
+            while not self._process_tasks_until(until) and clock.now() < until and self._fetch_and_dispatch(0):
                 pass
         except ProcessingError as error:
-            telemetry.FAILED.add(1, self._processor.name, error.topic, telemetry.error_type(error.__cause__))
-            self._commit()
+            telemetry.FAILED.add(1, self._processor.name, error.topic, telemetry.error_type_label(error.__cause__))
+            self._commit_all_tasks()
             raise
-        if not self._commit():
+        if not self._commit_all_tasks():
             return False
         self._trim_caches()
         self._purge_repartition_topic()
@@ -232,11 +234,11 @@ class Runtime:
             self._everywhere = self._open_store_copy("everywhere", names and [*names, LOCAL], spans, follow=True)
             for tp, place in self._everywhere.places.items():  # a file that may lack tombstones was just emptied
                 self._tables.watch_partition(
-                    tp, spans[tp], place.offset, wall_ms() if tp in self._everywhere.continued else None
+                    tp, spans[tp], place.offset, wall_clock_ms() if tp in self._everywhere.continued else None
                 )
             self._everywhere_schemas = Schemas(self._everywhere.store, LOCAL, self._unframe)
             checks.check_state_at_once(processor.everywhere, self._everywhere_schemas)
-            self._everywhere_schemas.save()
+            self._everywhere_schemas.save_changed_schemas()
         new = [number for number in claims if number not in self._tasks]
         if not new:
             return
@@ -244,7 +246,7 @@ class Runtime:
         changelogs = [TopicPartition(name, number) for name in processor.changelogs for number in new]
         # In this order. Once the offsets are stable, no earlier owner can commit anything beyond the ends. If a later
         # owner commits meanwhile, no checkpoint is read that lies beyond the other ends.
-        committed = self._run_blocking(self._offsets.committed(processor.name, inputs, stable=True))
+        committed = self._run_blocking(self._offsets.fetch_offsets_with_metadata(processor.name, inputs, stable=True))
         spans = self._run_blocking(
             self._reader.fetch_offset_ranges(tp for tp in changelogs if tp.topic == processor.checkpoints)
         )
@@ -288,7 +290,7 @@ class Runtime:
         checked = [
             task
             for task in waiting
-            if not task.copy.lagging_partitions and task.advance_validation(lambda: clock.now() >= until)
+            if not task.copy.lagging_partitions and task.advance_state_validation(lambda: clock.now() >= until)
         ]
         for task in checked:
             # If another task refuses this version, the earlier one must still fit all rows.
@@ -355,7 +357,7 @@ class Runtime:
         self._dispatch_sampled_keys()
         for tp, fetched in news.items():
             if tp in self._tables.watches:
-                self._tables.check_fetch(tp, fetched)
+                self._tables.warn_of_missed_tombstones(tp, fetched)
             if tp in everywhere.spans:
                 self._update_global_table(everywhere, tp, fetched)
             elif (task := self._tasks[tp.partition]).machine is not None:
@@ -375,7 +377,7 @@ class Runtime:
             needed = any(fetched.records for tp, fetched in news.items() if tp.topic in self._processor.sources)
             if ends := self._run_blocking(self._repartitioning.fetch_origin_end_offsets(needed=needed)):
                 for machine in self._running_machines():
-                    machine.on_end_offsets(ends, wall_ms())
+                    machine.on_end_offsets(ends, wall_clock_ms())
 
     def _dispatch_sampled_keys(self) -> None:
         while self._keys is not None and self._tails is not None and self._tails.found:
@@ -387,9 +389,10 @@ class Runtime:
         """Call it only while all is committed."""
         if self._processor.routes:
             offsets = {
-                machine.partition: machine.offsets[self._processor.exchange] for machine in self._running_machines()
+                machine.partition: machine.resume_offsets[self._processor.exchange]
+                for machine in self._running_machines()
             }
-            self._run_blocking(self._repartitioning.delete_before(offsets, at_once=at_once))
+            self._run_blocking(self._repartitioning.delete_records_before(offsets, at_once=at_once))
 
     def _update_global_table(self, copy: Copy, tp: TopicPartition, fetched: Fetched) -> None:
         table = next(lookup for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
@@ -405,19 +408,19 @@ class Runtime:
             except SchemaNeededError as needed:
                 self._run_blocking(self._schemas.fetch_schema(needed))
 
-    def _run_machines(self, until: float) -> bool:
+    def _process_tasks_until(self, until: float) -> bool:
         """Lets the machines work. Returns whether it is time to commit, though they have more to do."""
         machines, now = self._running_machines(), clock.now
 
-        def run_machine(machine: Machine) -> bool:
-            at_ms = wall_ms()
+        def process_task(machine: Machine) -> bool:
+            at_ms = wall_clock_ms()
             machine.doubts_clock = self._clock_steps.check_for_clock_jump(at_ms, now())
             return machine.process_records_and_timers(
                 at_ms, COMMIT_BYTES - sum(task.uncommitted_bytes for task in machines), lambda: now() >= until
             )
 
         began = now()
-        self._busy = any(self._call_fetching_schemas(partial(run_machine, machine)) for machine in machines)
+        self._busy = any(self._call_fetching_schemas(partial(process_task, machine)) for machine in machines)
         telemetry.HANDLER_TIME.add(now() - began, self._processor.name)
         return self._busy
 
@@ -431,21 +434,27 @@ class Runtime:
         """Whether the whole group has reached the ends. Till then this process may still have to take over a task."""
         if not all(task.machine is not None and task.machine.at_end for task in self._tasks.values()):
             return False
-        if not self._has_committed({tp: end for tp, end in self._ends.items() if tp.partition not in self._tasks}):
+        if not self._has_committed_up_to(
+            {tp: end for tp, end in self._ends.items() if tp.partition not in self._tasks}
+        ):
             return False
         if not self._processor.routes:
             return True
         if self._exchange_ends is None:  # only now does that topic have all records
             self._exchange_ends = self._run_blocking(self._repartitioning.fetch_end_offsets(self._processor.exchange))
-        return self._has_committed(self._exchange_ends)
+        return self._has_committed_up_to(self._exchange_ends)
 
-    def _has_committed(self, ends: dict[TopicPartition, int]) -> bool:
-        committed = self._run_blocking(self._offsets.committed(self._processor.name, list(ends))) if ends else {}
+    def _has_committed_up_to(self, ends: dict[TopicPartition, int]) -> bool:
+        committed = (
+            self._run_blocking(self._offsets.fetch_offsets_with_metadata(self._processor.name, list(ends)))
+            if ends
+            else {}
+        )
         return all(tp in committed and committed[tp].offset >= end for tp, end in ends.items())
 
     # A commit
 
-    def _commit(self) -> bool:
+    def _commit_all_tasks(self) -> bool:
         """Commits all tasks in one transaction. Returns False if it was aborted."""
         for task in self._tasks.values():
             task.update_caught_up_times(self._tables.watches)
@@ -462,7 +471,7 @@ class Runtime:
         except (TransactionFailedError, errors.IllegalGenerationError) as error:
             self._run_blocking(self._writer.producer.abort_transaction())
             cause = error.__cause__ or error
-            telemetry.COMMITS.add(1, self._processor.name, telemetry.error_type(cause))
+            telemetry.COMMITS.add(1, self._processor.name, telemetry.error_type_label(cause))
             if isinstance(cause, FINAL):
                 hint = getattr(cause, "hint", "") or "fix the handler, or the topic's settings"
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
@@ -482,11 +491,11 @@ class Runtime:
 
     def send_outputs(self) -> None:
         """Begins the transaction, and adds the outputs. Handlers have run before, so they cannot make it time out."""
-        outputs = [output for _, machine in self._committing for output in machine.outputs]
+        outputs = [output for _, machine in self._committing for output in machine.uncommitted_outputs]
 
         async def begin_and_send_outputs() -> None:
             await self._writer.prepare_topics({output.topic for output in outputs})
-            await self._writer.warn_if_past_retention(outputs, wall_ms())
+            await self._writer.warn_if_past_retention(outputs, wall_clock_ms())
             await self._writer.producer.begin_transaction()
             await self._writer.send(outputs)
 
@@ -505,7 +514,7 @@ class Runtime:
         offsets = {
             TopicPartition(topic, machine.partition): own_offsets.tag_as_own_commit(offset)
             for machine in self._running_machines()
-            for topic, offset in machine.offsets.items()
+            for topic, offset in machine.resume_offsets.items()
         }
         claims = [task.claim for task in self._tasks.values()]
 

@@ -10,12 +10,12 @@ from logeion.client.positions import TopicPartition
 from ..processor import Processor
 from ..task.changelogs import format_state_reset_hint
 from ..task.inputs import Fetched
-from ..task.table_gaps import TombstoneWatch, can_delete_rows
-from .copies import log, wall_ms
+from ..task.table_gaps import TombstoneWatch, retention_can_delete_rows
+from .copies import log, wall_clock_ms
 from .reader import Span
 
 
-def table_topics(processor: Processor) -> list[str]:
+def table_source_topics(processor: Processor) -> list[str]:
     """The topics from which tables are filled."""
     return [lookup.topic.name for lookup in processor.everywhere] + [
         name
@@ -25,7 +25,7 @@ def table_topics(processor: Processor) -> list[str]:
 
 
 class TableWarnings:
-    """``retentions`` has each of the ``table_topics``. Each warning comes once for a topic."""
+    """``retentions`` has each of the ``table_source_topics``. Each warning comes once for a topic."""
 
     def __init__(self, processor: Processor, retentions: Mapping[str, Retention | None]) -> None:
         self.watches: dict[TopicPartition, TombstoneWatch] = {}
@@ -34,22 +34,22 @@ class TableWarnings:
         self._everywhere = [lookup.topic.name for lookup in processor.everywhere]
         self._warned: set[tuple[str, str]] = set()
         for topic in self._everywhere:
-            if can_delete_rows(retentions[topic]):
+            if retention_can_delete_rows(retentions[topic]):
                 self._warn_of_retention(topic, "loses the rows that retention deletes, whenever it is loaded again")
 
     def watch_partition(self, tp: TopicPartition, span: Span, offset: int, complete_ms: int | None) -> None:
         """Begins to follow a partition, if it is a table's. ``complete_ms`` is None if the table is empty."""
         if tp.topic not in self._retentions:
             return
-        self.watches[tp] = TombstoneWatch(offset, wall_ms() if complete_ms is None else complete_ms)
-        self.watches[tp].on_end_offset(span.end, wall_ms())
+        self.watches[tp] = TombstoneWatch(offset, wall_clock_ms() if complete_ms is None else complete_ms)
+        self.watches[tp].on_end_offset(span.end, wall_clock_ms())
         retention = self._retentions[tp.topic]
-        if complete_ms is None and span.start > 0 and (retention is None or can_delete_rows(retention)):
+        if complete_ms is None and span.start > 0 and (retention is None or retention_can_delete_rows(retention)):
             self._warn_of_retention(tp.topic, "may lack rows: retention or a trim has deleted the oldest records")
 
-    def check_fetch(self, tp: TopicPartition, fetched: Fetched) -> None:
+    def warn_of_missed_tombstones(self, tp: TopicPartition, fetched: Fetched) -> None:
         """Takes the news of a partition that is in ``watches``."""
-        if self.watches[tp].detect_missed_tombstone(fetched, self._retentions[tp.topic], wall_ms()):
+        if self.watches[tp].detect_missed_tombstone(fetched, self._retentions[tp.topic], wall_clock_ms()):
             is_local = tp.topic in self._everywhere
             cure = (
                 "stop the process, and delete its everywhere.sqlite"

@@ -76,7 +76,7 @@ class Tails:
         if self._committed is None:
             streams = [name for name, source in self._processor.sources.items() if not source.is_table]
             every = [TopicPartition(name, index) for name in streams for index in self._partitions]
-            self._committed = await GroupOffsets(self._cluster).committed(self._processor.name, every)
+            self._committed = await GroupOffsets(self._cluster).fetch_offsets_with_metadata(self._processor.name, every)
         for name in self._reads:
             starts = await consumer.offsets(name, self._partitions, EARLIEST)
             for index, end in (await consumer.offsets(name, self._partitions, LATEST)).items():

@@ -49,7 +49,7 @@ class OwnedTask:
         self._schemas = Schemas(copy.store, processor.checkpoints, unframe)
         self._steps = self._validate_restored_state()
 
-    def advance_validation(self, enough: Callable[[], bool]) -> bool:
+    def advance_state_validation(self, enough: Callable[[], bool]) -> bool:
         """Checks a restored task until it has had ``enough``. Returns whether it is done. Raises as ``start``."""
         return not any(enough() for _ in self._steps)
 
@@ -73,7 +73,7 @@ class OwnedTask:
         """Brings ``last_caught_up_ms`` up to date, for the next commit."""
         for tp in self.inputs:
             if self.machine is not None and (watch := watches.get(tp)) is not None:
-                watch.on_processed_up_to(self.machine.offsets[tp.topic])
+                watch.on_processed_up_to(self.machine.resume_offsets[tp.topic])
                 self._checkpoint.complete_ms[tp.topic] = watch.complete_ms
 
     def lag_by_partition(self, news: Mapping[TopicPartition, Fetched]) -> dict[TopicPartition, int]:
@@ -81,14 +81,14 @@ class OwnedTask:
         if self.machine is None:
             offsets = {tp.topic: self._group_offsets[tp].offset for tp in self.inputs if tp in self._group_offsets}
         else:
-            offsets = self.machine.offsets
+            offsets = self.machine.resume_offsets
         self._ends |= {tp: news[tp].offset + news[tp].lag for tp in self.inputs if tp in news}
         return {tp: self._ends[tp] - offsets.get(tp.topic, span.start) for tp, span in self.inputs.items()}
 
     def close(self) -> None:
         """Drops all that is uncommitted, and closes the file."""
         if self.machine is not None:
-            self.machine.on_dropped()
+            self.machine.on_task_dropped()
         self.copy.store.close()
 
     def _validate_restored_state(self) -> Iterator[None]:

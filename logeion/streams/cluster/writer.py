@@ -60,7 +60,7 @@ class Writer:
                 oldest[output.topic] = output.timestamp_ms
         for topic, time_ms in oldest.items():
             name = topic if isinstance(topic, str) else topic.name
-            if warning := await self._due_records.check_age(name, wall_ms - time_ms):
+            if warning := await self._due_records.warning_if_past_retention(name, wall_ms - time_ms):
                 log.warning("%s", warning)
 
     async def send(self, outputs: Sequence[Output]) -> dict[TopicPartition, Delivery]:

@@ -10,10 +10,10 @@ from functools import partial
 from typing import Any
 
 from ..errors import StreamsError
-from ..state.stored_schemas import Schema, Schemas, digest_of
+from ..state.stored_schemas import Schema, Schemas, schema_digest
 from ..tables import Everywhere, State
-from .class_changes import changed_fields, find_incompatible_change, widens_ints
-from .misreadings import Comparison, decode_untyped, may_be_rounded, normalize_decoded_value
+from .class_changes import changed_fields, find_incompatible_change, widens_int_to_float
+from .misreadings import Comparison, decode_untyped, may_contain_rounded_int, normalize_decoded_value
 
 _SELF_DESCRIBING = ("json", "msgpack")
 
@@ -24,18 +24,18 @@ def check_state_in_steps(states: Iterable[State[Any, Any]], schemas: Schemas) ->
     Yields after each row, because a large table takes longer than the group waits for a member.
     """
     for state in states:
-        if schemas.writer_schemas(state.name).schemas[-1:] == (digest_of(state.schema),):
+        if schemas.writer_schemas(state.name).schemas[-1:] == (schema_digest(state.schema),):
             continue
         reading, first_rows = (
             Reading(state, schemas, _format_recovery_hint(state, schemas)),
             schemas.store.read_page(state.topic.name, b""),
         )
         if first_rows:
-            reading.check_types(first_rows)
+            reading.check_types_compatible(first_rows)
         for row in schemas.store.items(state.topic.name):
             key, values = state.parts(*row)
             if reading.has_other_keys:
-                reading.check_key(key)
+                reading.check_key_compatible(key)
             for value in values if reading.has_other_values else ():
                 reading.decode_and_check_value(value)
             yield
@@ -80,9 +80,9 @@ class Reading:
             self._decode_key = state.topic.schemas["key"].build_decoder(last.avro_key)
         compared = self._earlier if self.has_other_values and own.value.form in _SELF_DESCRIBING else []
         self._values = [Comparison(old.value, own.value, foreign=foreign, outdated=old is not last) for old in compared]
-        self._rounds = state.avro is not None and widens_ints(last.value, own.value)
+        self._rounds = state.avro is not None and widens_int_to_float(last.value, own.value)
 
-    def check_types(self, some_rows: list[tuple[bytes, bytes]]) -> None:
+    def check_types_compatible(self, some_rows: list[tuple[bytes, bytes]]) -> None:
         """The first check of state that has rows."""
         own = self._state.schema
         for part, old, new in (("keys", self._last.key, own.key), ("values", self._last.value, own.value)):
@@ -105,7 +105,7 @@ class Reading:
                 if not left:
                     raise
 
-    def check_key(self, stored: bytes) -> None:
+    def check_key_compatible(self, stored: bytes) -> None:
         """A key must keep its meaning, and also its bytes."""
         key, form = self._decode_or_raise("key", self._decode_key, stored), self._last.key.form
         if form in _SELF_DESCRIBING and (fault := self._keys.find_mismatch(decode_untyped(form, stored), key)):
@@ -120,7 +120,7 @@ class Reading:
     def decode_and_check_value(self, stored: bytes) -> Any:
         """The checked value."""
         value = self._decode_or_raise("value", self._decode, stored)
-        if self._rounds and may_be_rounded(value):
+        if self._rounds and may_contain_rounded_int(value):
             raise self._incompatible_state_error(f"an int has become a float, and may be rounded in {value!r:.200}")
         if self._values:
             data = self._decode_or_raise("value", partial(decode_untyped, self._last.value.form), stored)

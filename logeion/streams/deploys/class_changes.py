@@ -40,7 +40,7 @@ def find_incompatible_change(old: Outline, new: Outline, *, is_rollback: bool) -
     return None
 
 
-def widens_ints(old: Outline, new: Outline) -> bool:
+def widens_int_to_float(old: Outline, new: Outline) -> bool:
     """Whether an int has become a float."""
     pairs = _Pairs(old, new)
     return not any(pairs.find_incompatibilities(old.kinds, new.kinds, "")) and pairs.widens_ints

@@ -20,7 +20,7 @@ import msgspec
 
 from logeion.client.codecs.hints import field_type_hints
 
-from ..state.outlines import Class, Field, Kind, Kinds, Outline, as_json
+from ..state.outlines import Class, Field, Kind, Kinds, Outline, to_stable_json
 
 _SCALARS: dict[str, Any] = {
     kind.__name__: kind for kind in (NoneType, bool, int, float, str, Decimal, UUID, date, time, datetime, timedelta)
@@ -35,13 +35,13 @@ def decode_untyped(form: str, stored: bytes) -> Any:
     return msgspec.msgpack.decode(stored) if form == "msgpack" else json.loads(stored)
 
 
-def may_be_rounded(value: Any) -> bool:
+def may_contain_rounded_int(value: Any) -> bool:
     """Whether it has a float that may stand for several integers of 64 bits."""
     if isinstance(value, float):
         return 2**53 <= abs(value) <= 2**63
     if isinstance(value, dict | list | tuple | set | frozenset):
-        return any(map(may_be_rounded, value.values() if isinstance(value, dict) else value))
-    return any(may_be_rounded(getattr(value, name, None)) for name in field_type_hints(type(value)) or ())
+        return any(map(may_contain_rounded_int, value.values() if isinstance(value, dict) else value))
+    return any(may_contain_rounded_int(getattr(value, name, None)) for name in field_type_hints(type(value)) or ())
 
 
 def normalize_decoded_value(value: Any, names: set[str], drops_unknown: bool) -> None:
@@ -114,7 +114,7 @@ class Comparison:
             (kind.label, kind.name) for kind in _strip_validators_and_none(new)
         ]
         if not faults:
-            if len(bare := _strip_validators_and_none(old)) == 1 and _is_pydantic_form(bare[0], data, value):
+            if len(bare := _strip_validators_and_none(old)) == 1 and _is_pydantic_encoding_of(bare[0], data, value):
                 return None
             return (
                 None
@@ -167,8 +167,8 @@ class Comparison:
                 for key, new_key in zip(data, value, strict=True)
             )
         if isinstance(value, abc.Set):
-            by_json = {as_json(item): item for item in value}  # saves the search for most items
-            lost = (item for item in data if compare_element(0, item, by_json.get(as_json(item), _NOTHING)))
+            by_json = {to_stable_json(item): item for item in value}  # saves the search for most items
+            lost = (item for item in data if compare_element(0, item, by_json.get(to_stable_json(item), _NOTHING)))
             return _first_mismatch(
                 _format_mismatch(data, value)
                 for item in lost
@@ -277,13 +277,13 @@ def _field_accepts_data(field: Field, data: dict[Any, Any]) -> bool:
     if (name := _find_field_key(field, data)) is None:
         return not field.required
     choices = field.kinds[0].choices
-    return len(field.kinds) > 1 or len(choices) != 1 or choices[0][1] == as_json(data[name])
+    return len(field.kinds) > 1 or len(choices) != 1 or choices[0][1] == to_stable_json(data[name])
 
 
 def _interpret_scalar(kind: Kind, data: Any) -> Any:
     if kind.label == "any":
         return data
-    if kind.label not in _SCALARS or (kind.choices and ("", as_json(data)) not in kind.choices):
+    if kind.label not in _SCALARS or (kind.choices and ("", to_stable_json(data)) not in kind.choices):
         return _NOTHING
     try:
         return msgspec.convert(data, _SCALARS[kind.label])
@@ -291,7 +291,7 @@ def _interpret_scalar(kind: Kind, data: Any) -> Any:
         return _NOTHING
 
 
-def _is_pydantic_form(kind: Kind, data: Any, value: Any) -> bool:
+def _is_pydantic_encoding_of(kind: Kind, data: Any, value: Any) -> bool:
     """Whether the data is the value in a form that only pydantic writes or takes, such as a duration with years."""
     if kind.label == "timedelta" and isinstance(data, str):
         data = re.sub(r"(\d+)Y(?:(\d+)D)?", lambda found: f"{int(found[1]) * 365 + int(found[2] or 0)}D", data)
@@ -311,7 +311,7 @@ def _are_values_equal(meant: Any, value: Any) -> bool:
 
 def _enum_member_names(kind: Kind, data: Any) -> set[str] | None:
     """The names of the members that the data stands for. A Flag has any number."""
-    text = as_json(data)
+    text = to_stable_json(data)
     if names := {name for name, value in kind.choices if value == text}:
         return names
     if type(data) is int and all(value.isdigit() for _, value in kind.choices):

@@ -33,13 +33,13 @@ class Emitted(msgspec.Struct, omit_defaults=True):
             else:
                 ranges.append((first, last))
 
-        def weigh_gap(at: int) -> float:
+        def gap_weight(at: int) -> float:
             """The gap that a wrong clock has just left is wide and near."""
             begin, end = ranges[at][1], ranges[at + 1][0]
             return (end - begin) / max(last_ms - begin, end - first_ms)
 
         if len(ranges) > RANGES_MAX:
-            at = min(range(len(ranges) - 1), key=weigh_gap)
+            at = min(range(len(ranges) - 1), key=gap_weight)
             ranges[at : at + 2] = [(ranges[at][0], ranges[at + 1][1])]
         self.ranges = ranges
 

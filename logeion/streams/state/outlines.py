@@ -66,7 +66,7 @@ class Outline(msgspec.Struct, frozen=True, omit_defaults=True):
     classes: dict[str, Class] = {}
 
 
-def outline_of(kind: Any, codec: str) -> Outline:
+def build_type_outline(kind: Any, codec: str) -> Outline:
     """The outline of a type that this codec takes."""
     form = "text" if kind is str else "bytes" if kind is bytes else codec.removesuffix("-schema")
     outliner = _Outliner(form, reads_names=codec == "json")
@@ -74,7 +74,7 @@ def outline_of(kind: Any, codec: str) -> Outline:
     return Outline(form, kinds, outliner.classes)
 
 
-def as_json(value: Any) -> str:
+def to_stable_json(value: Any) -> str:
     """A default, or the value of a choice."""
     return msgspec.json.encode(value, enc_hook=_stable_repr).decode()
 
@@ -123,7 +123,7 @@ class _Outliner:
         elif hint in self._open:  # an alias or a RootModel that contains itself
             yield Kind("recursion")
         elif (fields := _field_type_hints(hint)) is not None and not getattr(kind, "__pydantic_root_model__", False):
-            yield self._outline_class(hint, fields, config)
+            yield self._build_class_outline(hint, fields, config)
         else:
             self._open.append(hint)
             yield from (
@@ -159,7 +159,7 @@ class _Outliner:
         self.classes[name] = Class(name)
         return name, True
 
-    def _outline_class(self, hint: Any, hints: dict[str, Any], config: dict[str, Any] | None) -> Kind:
+    def _build_class_outline(self, hint: Any, hints: dict[str, Any], config: dict[str, Any] | None) -> Kind:
         kind = get_origin(hint) or hint
         if config is not None:
             config = getattr(kind, "model_config", getattr(kind, "__pydantic_config__", config))
@@ -198,12 +198,14 @@ class _Outliner:
             field = msgspec.structs.fields(kind)[kind.__struct_fields__.index(attribute)]
             default = field.default_factory() if field.default_factory in (list, dict, set) else field.default
             omits = kind.__struct_config__.omit_defaults and default not in (msgspec.NODEFAULT, msgspec.UNSET)
-            return _Declared([field.encode_name, *former], field.required, as_json(default) if omits else None)
+            return _Declared([field.encode_name, *former], field.required, to_stable_json(default) if omits else None)
         if hasattr(kind, "__pydantic_decorators__") and (config is not None or is_avro):
             info = (getattr(kind, "model_fields", None) or kind.__pydantic_fields__)[attribute]
             if is_avro:
                 return _Declared([info.serialization_alias or attribute, *former], info.is_required())
-            omitted = as_json(info.default) if getattr(info, "exclude_if", None) and not info.default_factory else None
+            omitted = (
+                to_stable_json(info.default) if getattr(info, "exclude_if", None) and not info.default_factory else None
+            )
             return _Declared(
                 self._accepted_field_names(_alias_names(info.validation_alias), attribute, config),
                 info.is_required(),
@@ -216,7 +218,7 @@ class _Outliner:
                 generate = generator if callable(generator) else generator.validation_alias or generator.alias
                 aliases = _alias_names(generate and generate(attribute))
         return _Declared(
-            [*self._accepted_field_names(aliases, attribute, config), *former], _is_required(kind, attribute)
+            [*self._accepted_field_names(aliases, attribute, config), *former], _is_field_required(kind, attribute)
         )
 
     def _accepted_field_names(self, aliases: list[str], attribute: str, config: dict[str, Any] | None) -> list[str]:
@@ -256,7 +258,7 @@ def _field_type_hints(hint: Any) -> dict[str, Any] | None:
     return field_type_hints(hint)
 
 
-def _is_required(kind: Any, attribute: str) -> bool:
+def _is_field_required(kind: Any, attribute: str) -> bool:
     if dataclasses.is_dataclass(kind):
         field = kind.__dataclass_fields__[attribute]
         return field.default is field.default_factory is dataclasses.MISSING
@@ -277,7 +279,7 @@ def _pydantic_decorators(kind: Any, *sorts: str) -> list[Any]:
 
 
 def _choice_names_and_values(choices: Iterable[Any]) -> tuple[tuple[str, str], ...]:
-    return tuple((getattr(choice, "name", ""), as_json(choice)) for choice in choices)
+    return tuple((getattr(choice, "name", ""), to_stable_json(choice)) for choice in choices)
 
 
 def _serializer_name(note: Any) -> str:

@@ -42,7 +42,7 @@ class Rows:
                 heapq.heappush(self._agenda, (due, key))
         return before
 
-    def next_due(self) -> tuple[int, bytes]:
+    def next_due_time_and_key(self) -> tuple[int, bytes]:
         """(due, key) of the row that is due first. The time is NEVER if there is none."""
         agenda = self._agenda
         while True:

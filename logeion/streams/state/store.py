@@ -72,7 +72,7 @@ class Store:
         """(key, value) of all rows, in order of the keys."""
         return iter_paged_rows(self.read_page, topic)
 
-    def next_key(self, topic: str, key: bytes, end: bytes) -> bytes | None:
+    def nearest_key_between(self, topic: str, key: bytes, end: bytes) -> bytes | None:
         """Of the keys between these two, the nearest to ``key``. ``end`` may be the lower one."""
         query = f'select key from "({topic})rows" where key > ? and key < ? order by key'
         found = self._run_query(f"{query} {'asc' if key < end else 'desc'} limit 1", *sorted((key, end)))
@@ -87,7 +87,9 @@ class Store:
         """The place of each partition that was ever written."""
         return {TopicPartition(*row[:2]): Place(*row[2:]) for row in self._run_query('select * from "(places)"')}
 
-    def write(self, rows: Mapping[str, Mapping[bytes, Row]], places: Mapping[TopicPartition, Place]) -> None:
+    def write_rows_and_offsets(
+        self, rows: Mapping[str, Mapping[bytes, Row]], places: Mapping[TopicPartition, Place]
+    ) -> None:
         """Writes all of this, or nothing."""
         try:
             with self._db as db:

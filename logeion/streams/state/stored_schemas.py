@@ -51,18 +51,18 @@ class Writers(msgspec.Struct, frozen=True):
     format: Literal[1] = 1
 
 
-def digest_of(described: object) -> str:
+def schema_digest(described: object) -> str:
     """The name of a stored schema."""
     return hashlib.sha256(msgspec.json.encode(described)).digest()[:DIGEST_BYTES].hex()
 
 
 @functools.lru_cache(256)
-def _digest_of_source(source: SchemaDefinition) -> str:
+def _schema_source_digest(source: SchemaDefinition) -> str:
     """A registry may give a schema's properties in another order."""
     try:
-        return digest_of([json.dumps(json.loads(source.text), sort_keys=True), source.imports])
+        return schema_digest([json.dumps(json.loads(source.text), sort_keys=True), source.imports])
     except ValueError:  # it has comments
-        return digest_of(source)
+        return schema_digest(source)
 
 
 class Schemas:
@@ -78,29 +78,29 @@ class Schemas:
 
     def writer_schemas(self, name: str) -> Writers:
         """Empty for new state, and for that of a release which kept no schemas."""
-        return self._get(f"writers/{name}", Writers) or Writers()
+        return self._get_or_load(f"writers/{name}", Writers) or Writers()
 
     def schema_by_digest(self, digest: str, kind: type[T]) -> T:
         """The schema of this digest."""
-        if (found := self._get(f"schema/{digest}", kind)) is None:
+        if (found := self._get_or_load(f"schema/{digest}", kind)) is None:
             raise StreamsError(f"the schema {digest} of stored rows is missing", "it takes Read on <name>-checkpoints")
         return found
 
     def record_writer_schema(self, name: str, schema: Schema, *, alone: bool) -> None:
         """Makes this the newest schema, or the only one."""
-        digest, writers = digest_of(schema), self.writer_schemas(name)
+        digest, writers = schema_digest(schema), self.writer_schemas(name)
         earlier = [] if alone else [other for other in writers.schemas if other != digest]
-        self._put(f"schema/{digest}", schema)
-        self._put(f"writers/{name}", Writers((*earlier, digest), writers.unmarked))
+        self._put_if_changed(f"schema/{digest}", schema)
+        self._put_if_changed(f"writers/{name}", Writers((*earlier, digest), writers.unmarked))
 
     def record_first_avro_schema(self, name: str, source: SchemaDefinition) -> None:
         """Makes this the schema of unmarked rows, unless they have one."""
         if not (writers := self.writer_schemas(name)).unmarked:
-            self._put(f"writers/{name}", Writers(writers.schemas, self._store_schema_source(source)))
+            self._put_if_changed(f"writers/{name}", Writers(writers.schemas, self._store_schema_source(source)))
 
     def encode_avro_row(self, name: str, payload: bytes, writer: SchemaDefinition) -> bytes:
         """The row for a payload."""
-        if _digest_of_source(writer) == self.writer_schemas(name).unmarked and not payload.startswith(MARK):
+        if _schema_source_digest(writer) == self.writer_schemas(name).unmarked and not payload.startswith(MARK):
             return payload
         return MARK + bytes.fromhex(self._store_schema_source(writer)) + payload
 
@@ -117,22 +117,22 @@ class Schemas:
             )
         return decode(row)
 
-    def save(self) -> None:
+    def save_changed_schemas(self) -> None:
         """Writes ``changed`` to a store that has no changelog. Raises StoreError."""
         if self.changed:
-            self.store.write({self._topic: self.changed}, {})
+            self.store.write_rows_and_offsets({self._topic: self.changed}, {})
             self.changed = {}
 
     def _store_schema_source(self, source: SchemaDefinition) -> str:
-        if self._get(key := f"schema/{_digest_of_source(source)}", SchemaDefinition) is None:
-            self._put(key, source)
-        return _digest_of_source(source)
+        if self._get_or_load(key := f"schema/{_schema_source_digest(source)}", SchemaDefinition) is None:
+            self._put_if_changed(key, source)
+        return _schema_source_digest(source)
 
-    def _put(self, key: str, described: object) -> None:
-        if self._get(key, type(described)) != described:
+    def _put_if_changed(self, key: str, described: object) -> None:
+        if self._get_or_load(key, type(described)) != described:
             self._known[key], self.changed[key.encode()] = described, (msgspec.json.encode(described), None)
 
-    def _get(self, key: str, kind: type[T]) -> T | None:
+    def _get_or_load(self, key: str, kind: type[T]) -> T | None:
         if key not in self._known:
             stored = self.store.get(self._topic, key.encode())[0]
             try:

@@ -75,12 +75,12 @@ class StreamTime:
         self._marks_ahead_since_ms = NEVER  # the same for marks
 
     @property
-    def checkpoint_times(self) -> Times:
+    def times_for_checkpoint(self) -> Times:
         """The state to be kept."""
         upstream = self._others | self._upstream
         return Times(self.now_ms, self._highest_ms, upstream, self._run_on_ms, self._record_ms, self.emitted)
 
-    def add_window(self, name: str) -> None:
+    def init_emitted_ranges(self, name: str) -> None:
         """Makes the entry in ``emitted``. Release 0.3.0 kept none, and may have emitted any window up to now."""
         self.emitted.setdefault(name, Emitted([(0, self.now_ms)] if self.now_ms >= 0 else []))
 
@@ -102,7 +102,7 @@ class StreamTime:
         return self.now_ms == self._run_on_ms
 
     @property
-    def idle(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether stream time runs on by the clock, and waits for no upstream task."""
         return self._quiet_ms > self._idle_ms and self._limit_ms == NEVER
 

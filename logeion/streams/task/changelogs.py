@@ -91,5 +91,5 @@ def global_table_rows(
             raise StreamsError(said(error), 'mend the type, or give the Topic on_decode_error="skip"') from error
         if (key := table.topic.encode(None, record.key)[1]) is not None:
             rows[key] = table.encode_row(record, raw, schemas), None
-    schemas.save()
+    schemas.save_changed_schemas()
     return rows

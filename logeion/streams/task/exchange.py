@@ -108,13 +108,13 @@ class Receiver(Input):
             self.arrivals.append(arrival)
             self._received = batch.sequence
 
-    def end_batch(self) -> None:
+    def on_batch_processed(self) -> None:
         """Takes the end of a batch."""
         self.reached = self.arrivals.popleft().reached
         while self.ends and self.ends[0][1] <= self._reached_offset:
             self.ends.popleft()
 
-    def decode_head(self, stream_time: StreamTime, wall_ms: int) -> None:
+    def decode_next_record(self, stream_time: StreamTime, wall_ms: int) -> None:
         """Raises SchemaNeededError, StreamsError."""
         moved, origin = self.records[0], self._origin.source
         if moved.route is None:
@@ -126,7 +126,7 @@ class Receiver(Input):
             )
         else:
             self.source = origin.routes.get(moved.route, origin)
-            super().decode_head(stream_time, wall_ms)
+            super().decode_next_record(stream_time, wall_ms)
             if type(mark := self.head) is Mark:  # each sender passes on the marks of all upstream tasks
                 self.head = msgspec.structs.replace(mark, processor=f"{mark.processor}/{self.where.partition}")
             elif not self.source.handlers and not origin.is_table:
@@ -166,14 +166,14 @@ class Sender:
         self._told_ms = 0
 
     @property
-    def bytes_ahead(self) -> int:
+    def unprocessed_sent_bytes(self) -> int:
         """How many bytes it has sent beyond the turn that its own task has reached."""
         return self.progress.sequence - self.receivers[self._task].processed_sequence
 
-    def send_next(self) -> None:
+    def send_next_record(self) -> None:
         """Sends the first record by all routes, or by none. Raises what codecs and the program's functions raise."""
         origin, progress, wall_ms = self.origin, self.progress, self._draft.wall_ms
-        origin.decode_head(self._upstream, wall_ms)
+        origin.decode_next_record(self._upstream, wall_ms)
         raw, record = origin.records[0], origin.head
         if isinstance(record, Exception):
             raise record

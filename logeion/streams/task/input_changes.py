@@ -25,7 +25,7 @@ def apply_input_changes(processor: Processor, checkpoint: Checkpoint, anew: str)
         if checkpoint.offsets.get(name):
             routes = checkpoint.repartitioned.get(name, ExchangeProgress()).routes
             if not source.is_table:
-                _check_moved_keys(processor, checkpoint, source, routes, anew)
+                _check_state_fits_repartition(processor, checkpoint, source, routes, anew)
             elif (source.handlers and routes and DIRECT not in routes) or any(
                 _is_new_table(table, checkpoint) for table in (source, *source.routes.values()) if table.handlers
             ):
@@ -41,20 +41,20 @@ def apply_input_changes(processor: Processor, checkpoint: Checkpoint, anew: str)
 
 
 def _is_new_table(source: ProcessorInput, checkpoint: Checkpoint) -> bool:
-    table = source.states[0]
+    table = source.dependent_state_stores[0]
     if isinstance(table, HistoryOf):
         return table.versions.topic.name not in checkpoint.horizons
     return table.name not in checkpoint.shapes
 
 
-def _check_moved_keys(
+def _check_state_fits_repartition(
     processor: Processor, checkpoint: Checkpoint, source: ProcessorInput, routes: set[str], anew: str
 ) -> None:
     """State that the input's own handlers have written stays in their tasks, while its keys go to others."""
     new = [route for name, route in source.routes.items() if name not in checkpoint.routes]
     if not new or not processor.check_keys:
         return
-    states = [state for route in new for state in route.states]
+    states = [state for route in new for state in route.dependent_state_stores]
     if not source.handlers and (not routes or DIRECT in routes):
         states = [state for state in processor.states if not isinstance(state, TableOf | Versions)]
     if kept := [repr(state.name) for state in states if state.name in checkpoint.shapes]:

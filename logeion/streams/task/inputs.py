@@ -74,7 +74,7 @@ class Input:
         self.records.extend(fetched.records)
         self._fetched_offset, self.lags, self.fresh = fetched.offset, fetched.lag > 0, fetched.fresh
 
-    def decode_head(self, stream_time: StreamTime, wall_ms: int) -> None:
+    def decode_next_record(self, stream_time: StreamTime, wall_ms: int) -> None:
         """Sets ``head``, ``time_ms`` and ``turn_ms``. Raises SchemaNeededError."""
         raw, time, previous_ms = self.records[0], self.source.time, self.time_ms
         self.time_ms = self.turn_ms = -1
@@ -90,7 +90,7 @@ class Input:
                 self.turn_ms = -1
             elif self.time_ms > wall_ms + AHEAD_MS and not self.source.is_table:
                 # Else the other inputs would move the time past the backlog behind this record.
-                self.turn_ms = min(self.time_ms, self._find_later_time(wall_ms + AHEAD_MS))
+                self.turn_ms = min(self.time_ms, self._look_ahead_event_time(wall_ms + AHEAD_MS))
                 if self.lags and 0 <= previous_ms <= wall_ms + AHEAD_MS < self.turn_ms:
                     self.turn_ms = previous_ms  # the backlog is not fetched yet
         except Exception as error:
@@ -98,7 +98,7 @@ class Input:
                 raise
             self.head = error
 
-    def _find_later_time(self, limit_ms: int) -> int:
+    def _look_ahead_event_time(self, limit_ms: int) -> int:
         """An event time from the records behind the head. It exceeds the limit only if all searched ones do."""
         time = self.source.time
         if time is None:
@@ -124,7 +124,7 @@ def input_with_oldest_record(inputs: list[Input], stream_time: StreamTime, wall_
     for source in inputs:
         if source.records:
             if source.head is None:
-                source.decode_head(stream_time, wall_ms)
+                source.decode_next_record(stream_time, wall_ms)
             if found is None or source.turn_ms < found.turn_ms:
                 found = source
         elif source.lags:

@@ -124,7 +124,7 @@ class KeyCheck:
         self._samples = {name: Sample(source.topic, partitions) for name, source in processor.handled.items()}
         self._uses = {state: Use() for state in processor.states}
         for name, source in processor.handled.items():
-            for state in source.states:
+            for state in source.dependent_state_stores:
                 self._uses[state].inputs.add(name)
         self._apart: dict[tuple[str, str], tuple[Seen, Seen]] = {}  # by two inputs, or one twice
         self._warned: set[object] = set()

@@ -17,7 +17,7 @@ def may_lose_tombstones(retention: Retention | None, away_ms: int) -> bool:
     return 0 <= (TOMBSTONES_KEPT_MS if retention is None else retention.tombstones_ms) <= abs(away_ms)
 
 
-def can_delete_rows(retention: Retention | None) -> bool:
+def retention_can_delete_rows(retention: Retention | None) -> bool:
     """Whether retention is known to delete the last record of a key."""
     return retention is not None and max(retention.age_ms, retention.size) >= 0
 

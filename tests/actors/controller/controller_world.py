@@ -229,7 +229,7 @@ def check_image(image: MetadataImage) -> None:
         assert len(set(members)) == len(members), state
         assert {*members, *state.adding, *state.removing, *state.last_known} <= set(state.replicas), state
         assert state.leader in state.isr if state.leader != -1 else not state.isr, state
-        if not all(map(image.is_eligible, state.isr)):
+        if not all(map(image.is_eligible_for_isr, state.isr)):
             assert state.isr == [state.leader], state
             assert state.leader not in image.fenced and state.leader in image.shutting_down, state
         if len(state.isr) >= min(image.min_isr(image.topics[state.topic_id].name), len(state.replicas)):
@@ -239,7 +239,7 @@ def check_image(image: MetadataImage) -> None:
         assert not (state.adding or state.removing) or not set(targets) <= set(state.isr), state
     for node in image.brokers:
         expected = [state for state in image.partitions() if node in state.replicas]
-        assert sorted(image.partitions_of(node), key=where) == sorted(expected, key=where)
+        assert sorted(image.partitions_on_node(node), key=where) == sorted(expected, key=where)
 
 
 def where(state: PartitionChanged) -> tuple[str, int]:

@@ -163,12 +163,15 @@ class Host:
         shell._next_event = lambda: None  # type: ignore[method-assign]
         assert shell.listener is not None
         # The sockets' names stay, as nobody removes them.
-        with mock.patch.object(acceptor, "unbind_path"), mock.patch.object(handover, "unbind_path"):
+        with (
+            mock.patch.object(acceptor, "unlink_own_unix_socket"),
+            mock.patch.object(handover, "unlink_own_unix_socket"),
+        ):
             shell.listener.close()
         shell.peers.close()
         shell.stopping = True
-        shell.observer.set_following(False)
-        shell.observer.set_following = lambda _: None  # type: ignore[method-assign]
+        shell.observer.start_or_stop_following(False)
+        shell.observer.start_or_stop_following = lambda _: None  # type: ignore[method-assign]
         shell._alarm.cancel()
         history = shell._history
         assert history is not None

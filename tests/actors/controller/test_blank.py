@@ -65,7 +65,7 @@ def test_a_founding_quorum_counts_blank_voters_until_a_majority_has_something() 
     rafts, _ = led()
     role = rafts[1].role
     assert isinstance(role, Leader) and not role.founding
-    assert {raft.committed for raft in rafts.values()} == {rafts[1].log.end}
+    assert {raft.committed for raft in rafts.values()} == {rafts[1].log.end_offset}
 
 
 def test_a_deposed_leader_commits_nothing_with_a_voter_that_has_lost_its_disk() -> None:
@@ -95,14 +95,14 @@ def test_a_blank_voter_counts_again_once_the_others_have_confirmed_their_leader(
     assert not rafts[3].blank and rafts[3].committed == rafts[1].committed
     two = rafts.pop(2)
     deliver(rafts, 1, Propose([Proposal(1, b"with 3")]), now)
-    assert rafts[1].committed == rafts[1].log.end > two.log.end
+    assert rafts[1].committed == rafts[1].log.end_offset > two.log.end_offset
 
 
 def test_what_the_lost_disk_had_acknowledged_counts_no_more() -> None:
     rafts, now = led()
     role = rafts[1].role
     assert isinstance(role, Leader)
-    end, sent = rafts[1].log.end, role.progress[3].contact
+    end, sent = rafts[1].log.end_offset, role.progress[3].contact
     now += 0.01
     rafts[1].step(EntriesAppended(term=1, voter=3, sent=sent, blank=True), now)
     assert role.progress[3].match == 0
@@ -112,7 +112,7 @@ def test_what_the_lost_disk_had_acknowledged_counts_no_more() -> None:
 
 def test_a_blank_voter_elects_nobody_by_what_a_deposed_leader_told_it() -> None:
     blank = empty(3, 0.0)
-    entries = led()[0][1].log.read(0, 99)
+    entries = led()[0][1].log.read_entries(0, 99)
     told = AppendEntries(
         term=1, voter=1, sent=0.0, prev_end=0, prev_term=0, entries=list(entries), committed=entries[-1].end
     )
@@ -175,11 +175,11 @@ def test_a_disk_that_is_lost_again_is_doubted_again() -> None:
     progress = role.progress[3]
     rafts[1].step(EntriesAppended(term=1, voter=3, sent=now, blank=True), now)
     assert progress.sent is not None
-    rafts[1].step(EntriesAppended(term=1, voter=3, sent=progress.sent, match=rafts[1].log.end, blank=True), now)
+    rafts[1].step(EntriesAppended(term=1, voter=3, sent=progress.sent, match=rafts[1].log.end_offset, blank=True), now)
     first = progress.blank_since
     now += SETTINGS.heartbeat_s
     rafts[1].step(Elapsed(), now)
-    rafts[1].step(EntriesAppended(term=1, voter=2, sent=now, match=rafts[1].log.end), now)
+    rafts[1].step(EntriesAppended(term=1, voter=2, sent=now, match=rafts[1].log.end_offset), now)
     assert first is not None and leader.last_quorum_contact(rafts[1], role, now) > first
     assert progress.sent is not None
     out = rafts[1].step(EntriesAppended(term=1, voter=3, sent=progress.sent, blank=True), now + 0.01)
@@ -324,7 +324,7 @@ def test_a_removed_voter_whose_log_names_only_an_empty_voter_heeds_that_voters_l
         3: Raft(3, Stored(0, None, Snapshot(0, 0, named), blank=True), SETTINGS, 3, 0.0),
     }
     is_elected(rafts, 2)  # a removed leader resigns at once, so the logs tell
-    assert (rafts[3].log.end > 0) == elected
+    assert (rafts[3].log.end_offset > 0) == elected
 
 
 @pytest.mark.parametrize(

@@ -33,10 +33,10 @@ def test_a_node_begins_fenced_until_it_has_seen_its_own_registration() -> None:
     world = World(0)
     world.register(1)
     epoch = world.epochs[1]
-    assert not world.image.is_eligible(1)
+    assert not world.image.is_eligible_for_isr(1)
     assert world.beat(1, applied=epoch).fenced
     assert not world.beat(1, applied=epoch + 1).fenced
-    assert world.image.is_eligible(1)
+    assert world.image.is_eligible_for_isr(1)
 
 
 def test_a_heartbeat_that_changes_nothing_leaves_no_record() -> None:
@@ -62,7 +62,7 @@ def test_a_restarted_node_process_keeps_its_epoch_its_leaders_and_its_isr(world:
     world.topic()
     epoch, state = world.epochs[1], world.state()
     world.register(1, incarnation=world.image.brokers[1].incarnation)
-    assert world.epochs[1] == epoch and world.image.is_eligible(1) and world.state() is state
+    assert world.epochs[1] == epoch and world.image.is_eligible_for_isr(1) and world.state() is state
 
 
 def test_a_new_incarnation_is_taken_out_of_everything_before_it_is_registered(world: World) -> None:
@@ -153,7 +153,7 @@ def test_a_cluster_killed_as_a_whole_elects_whoever_is_left(world: World) -> Non
 def test_a_silent_node_is_fenced_after_its_session_in_one_go(world: World) -> None:
     world.topic("t", [1, 2, 3], [1, 2, 3], [2, 3, 1])
     world.elapse(0.95, beating=[2, 3])
-    assert world.image.is_eligible(1)
+    assert world.image.is_eligible_for_isr(1)
     before = len(world.log)
     world.elapse(0.2, beating=[2, 3])
     assert [type(record) for record in world.log[before:]] == [PartitionChanged] * 3 + [BrokerChanged]
@@ -285,14 +285,14 @@ def test_a_shutdown_that_is_called_off_is_over() -> None:
     world.topic("t", [1, 2])
     world.beat(1, stopping=True)
     assert not world.beat(1).may_stop
-    assert world.image.is_eligible(1)
+    assert world.image.is_eligible_for_isr(1)
 
 
 def test_a_registration_ends_the_shutdown_of_its_predecessor() -> None:
     world = World(2)
     world.beat(1, stopping=True)
     world.up(1)
-    assert world.image.is_eligible(1)
+    assert world.image.is_eligible_for_isr(1)
 
 
 def test_a_fenced_node_may_stop_at_once(world: World) -> None:
@@ -404,7 +404,7 @@ def test_a_single_node_s_log_of_before_goes_on() -> None:
         partition_record("1" * 32, 0, [1], leader_epoch=4, partition_epoch=4),
     ]
     machine = ControllerMachine(Defaults(), lambda: "f" * 32, MetadataImage())
-    machine.reset(machine.image.build_from_snapshot(old), len(old))
+    machine.reset_to_image(machine.image.build_from_snapshot(old), len(old))
     assert machine.make_initial_records("other") == [] and machine.image.metadata_version == 1
     machine.begin_leading(0.0)
     request = m.RegisterNode(
@@ -442,9 +442,9 @@ def test_a_node_that_is_unregistered_while_it_runs_registers_again(world: World)
     world.ask(m.UnregisterNode(node=1))
     assert refused(world.ask(m.Heartbeat(node=1, broker_epoch=before, applied=99))) == 77
     world.register(1, incarnation=incarnation, directory=directory)
-    assert world.epochs[1] > before and not world.image.is_eligible(1)
+    assert world.epochs[1] > before and not world.image.is_eligible_for_isr(1)
     world.beat(1)
-    assert world.image.is_eligible(1)
+    assert world.image.is_eligible_for_isr(1)
 
 
 def test_a_damaged_replica_leaves_isr_and_elr_unless_it_is_the_last_that_can_lead(world: World) -> None:

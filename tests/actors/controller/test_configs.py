@@ -28,7 +28,7 @@ def test_a_topic_without_its_own_value_has_that_of_the_broker_then_of_all_broker
 
     def seen(name: str = "t") -> list[str]:
         return [
-            image.build_from_snapshot(world.image.snapshot_records()).topic_config(name, "retention.ms")
+            image.build_from_snapshot(world.image.snapshot_records()).topic_config_value(name, "retention.ms")
             for image in images.values()
         ]
 
@@ -111,7 +111,7 @@ def test_each_kind_of_resource_takes_what_kafka_takes(
     world = World(1)
     world.topic("t", [1])
     assert alter(world, resource, name, (key, value)) == code
-    assert world.follower.configs_of(resource, name) == ({key: value} if code == 0 and value is not None else {})
+    assert world.follower.config_overrides(resource, name) == ({key: value} if code == 0 and value is not None else {})
 
 
 def test_the_controller_goes_on_after_text_that_python_cannot_read() -> None:

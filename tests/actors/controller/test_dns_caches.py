@@ -82,4 +82,4 @@ def test_only_a_node_with_a_name_waits(fields: dict[str, Any], stale: list[int])
     image, caches = MetadataImage(), DnsCaches(60)
     image.apply(broker_record(1, **fields))
     caches.record_node_starts([1], 0)
-    assert caches.stale_nodes(image, 1) == stale
+    assert caches.nodes_with_stale_dns(image, 1) == stale

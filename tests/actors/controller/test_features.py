@@ -122,12 +122,12 @@ def test_throttles_are_set_for_one_broker_and_for_all() -> None:
     world = World(1)
     assert alter(world, "1", (RATE, "set", "5000")) == 0
     assert alter(world, "", (RATE, "set", "7"), ("leader.replication.throttled.rate", "set", "8")) == 0
-    assert world.follower.configs_of("broker", "1") == {RATE: "5000"}
-    assert world.follower.configs_of("broker", "")[RATE] == "7"
+    assert world.follower.config_overrides("broker", "1") == {RATE: "5000"}
+    assert world.follower.config_overrides("broker", "")[RATE] == "7"
     assert alter(world, "1", (RATE, "delete", None)) == 0
-    assert world.follower.configs_of("broker", "1") == {}
+    assert world.follower.config_overrides("broker", "1") == {}
     assert alter(world, "", replace=True) == 0
-    assert world.follower.configs_of("broker", "") == {}
+    assert world.follower.config_overrides("broker", "") == {}
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ def test_a_new_topic_has_an_id_its_partitions_and_its_configs(cluster: Cluster) 
     topic = cluster.follower.topic("orders")
     assert topic is not None and topic.topic_id == result.topic_id
     assert [(state.leader, state.leader_epoch) for state in topic.partitions.values()] == [(1, 0)] * 3
-    assert cluster.follower.topic_configs("orders") == {"retention.ms": "1000"}
+    assert cluster.follower.effective_topic_configs("orders") == {"retention.ms": "1000"}
 
 
 def test_counts_of_minus_one_mean_the_defaults() -> None:
@@ -209,7 +209,7 @@ def test_a_name_is_taken_until_its_topic_is_deleted_and_ids_are_never_used_again
     assert cluster.change(m.DeleteTopics(topic_ids=[first.topic_id]))[0].name == "orders"
     second = cluster.create("orders")
     assert second.code == 0 and second.topic_id != first.topic_id
-    assert cluster.image.topic_configs("orders") == {}
+    assert cluster.image.effective_topic_configs("orders") == {}
 
 
 def test_one_refused_topic_does_not_stop_the_others(cluster: Cluster) -> None:
@@ -267,28 +267,28 @@ def test_leaders_go_round_the_brokers_and_followers_are_spread() -> None:
 def test_configs_are_set_deleted_appended_and_subtracted(cluster: Cluster) -> None:
     cluster.create("orders")
     cluster.alter("orders", ("retention.ms", "set", "5"), ("cleanup.policy", "append", "compact"))
-    assert cluster.image.topic_configs("orders") == {"retention.ms": "5", "cleanup.policy": "delete,compact"}
+    assert cluster.image.effective_topic_configs("orders") == {"retention.ms": "5", "cleanup.policy": "delete,compact"}
     cluster.alter("orders", ("retention.ms", "delete", None), ("cleanup.policy", "subtract", "delete"))
-    assert cluster.image.topic_configs("orders") == {"cleanup.policy": "compact"}
+    assert cluster.image.effective_topic_configs("orders") == {"cleanup.policy": "compact"}
 
 
 def test_a_replacing_alter_drops_what_it_does_not_name(cluster: Cluster) -> None:
     cluster.create("orders", configs={"retention.ms": "5", "segment.ms": "7"})
     cluster.alter("orders", ("retention.ms", "set", "6"), replace=True)
-    assert cluster.image.topic_configs("orders") == {"retention.ms": "6"}
+    assert cluster.image.effective_topic_configs("orders") == {"retention.ms": "6"}
 
 
 def test_all_changes_of_a_topic_are_made_or_none(cluster: Cluster) -> None:
     cluster.create("orders")
     reply = cluster.alter("orders", ("retention.ms", "set", "5"), ("segment.bytes", "set", "x"))
     assert refused(reply) == 40
-    assert cluster.image.topic_configs("orders") == {}
+    assert cluster.image.effective_topic_configs("orders") == {}
 
 
 def test_a_validating_alter_changes_nothing(cluster: Cluster) -> None:
     cluster.create("orders")
     assert isinstance(cluster.alter("orders", ("retention.ms", "set", "5"), validate_only=True), m.ConfigsAltered)
-    assert cluster.image.topic_configs("orders") == {}
+    assert cluster.image.effective_topic_configs("orders") == {}
 
 
 @pytest.mark.parametrize(
@@ -322,7 +322,7 @@ def test_node_defaults_lie_under_a_topic_s_own_configuration() -> None:
     machine.handle(registration(1), 0.0)
     machine.handle(m.Heartbeat(node=1, broker_epoch=0, applied=1), 0.0)
     machine.handle(m.CreateTopics(topics=[m.TopicToCreate(name="orders", configs={"segment.ms": "9"})]), 0.0)
-    assert image.topic_configs("orders") == {"retention.ms": "7", "segment.ms": "9"}
+    assert image.effective_topic_configs("orders") == {"retention.ms": "7", "segment.ms": "9"}
 
 
 # Nodes and epochs
@@ -392,7 +392,7 @@ def test_a_replayed_machine_goes_on_where_the_other_ended(cluster: Cluster) -> N
     cluster.change(m.DeleteTopics(names=["gone"]))
     cluster.ask(m.AllocateProducerIds(node=1))
     replayed = ControllerMachine(Defaults(), lambda: "9" * 32, MetadataImage())
-    replayed.reset(replayed.image.build_from_snapshot(cluster.log), len(cluster.log))
+    replayed.reset_to_image(replayed.image.build_from_snapshot(cluster.log), len(cluster.log))
     assert replayed.image.snapshot_records() == cluster.image.snapshot_records()
     assert replayed.next_offset == cluster.machine.next_offset
     assert replayed.make_initial_records("other") == []

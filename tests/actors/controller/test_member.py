@@ -473,17 +473,17 @@ def test_a_voter_finds_one_that_was_added_by_its_own_log(net: Net) -> None:
     entries = [Entry(0, 1), Entry(1, 1, 1, pack_records([seven], 0)), Entry(2, 1, voters=(1, 7))]
     alone.join_quorum(Stored(1, 1, Snapshot(0, 0, (1,)), entries), RaftSettings(), 1, 0.0)
     assert alone.applied == 0 and alone.image.brokers == {}
-    assert alone.cluster_address(7) == ("host-7", 9645) and alone.cluster_address(8) is None
+    assert alone.cluster_port_address(7) == ("host-7", 9645) and alone.cluster_port_address(8) is None
     moved = Entry(3, 1, 1, pack_records([registered(7, "elsewhere")], 0))
     append = AppendEntries(term=2, voter=7, sent=0.0, prev_end=3, prev_term=1, entries=[moved])
     alone.step(append, 0.1)
-    assert alone.cluster_address(7) == ("elsewhere", 9645)
+    assert alone.cluster_port_address(7) == ("elsewhere", 9645)
     # What comes after a cut is read anew, and what is committed counts first.
     other = Entry(3, 3, 1, pack_records([registered(8, "host-8")], 0))
     append = AppendEntries(term=3, voter=7, sent=0.0, prev_end=3, prev_term=1, entries=[other], committed=4)
     alone.step(append, 0.2)
     assert alone.applied == 4
-    assert (alone.cluster_address(7), alone.cluster_address(8)) == (("host-7", 9645), ("host-8", 9645))
+    assert (alone.cluster_port_address(7), alone.cluster_port_address(8)) == (("host-7", 9645), ("host-8", 9645))
 
 
 def test_one_that_does_not_know_who_voted_first_makes_no_snapshot(net: Net) -> None:
@@ -507,7 +507,7 @@ def test_nobody_is_told_that_a_change_was_made_already_while_it_can_be_undone(ne
     net.cut = set(VOTERS) - {leader}
     net.ask(leader, m.ChangeVoters(remove=gone))
     raft = net.members[leader].raft
-    assert raft is not None and gone not in raft.log.voters and raft.committed < raft.log.voters_end
+    assert raft is not None and gone not in raft.log.voters and raft.committed < raft.log.voters_entry_end_offset
     with pytest.raises(RequestTimedOutError):
         raft.step(RemoveVoter(gone), net.now)
     with pytest.raises(RequestTimedOutError):

@@ -48,7 +48,7 @@ def test_queues_with_equal_settings_change_them_separately() -> None:
     image.apply_all([setting("a", "latest"), setting("b", None), setting("c", "5", "share.retry.delay.ms")])
     for each in (image, image.build_from_snapshot(read_records(pack_snapshot(image.snapshot_records(), 0)))):
         assert each.configured_resource_names("group") == ["a", "c", "d"]
-        assert [each.configs_of("group", group) for group in "abcd"] == [
+        assert [each.config_overrides("group", group) for group in "abcd"] == [
             {RESET: "latest"},
             {},
             {RESET: "earliest", "share.retry.delay.ms": "5"},

@@ -113,8 +113,8 @@ def test_a_new_limit_keeps_the_secrets_and_a_new_source_drops_them(world: World)
 def test_a_promotion_unmarks_only_its_topics_and_is_final(world: World) -> None:
     world.topic("other", [1], logeion_mirror=RESTORE)
     assert not refusal(world, promotion({"t": 2})) and not refusal(world, promotion({"t": 2}))
-    assert world.image.configs_of("topic", "t").keys() == {SOURCE_ID}
-    assert world.image.configs_of("topic", "other") == {MARK: RESTORE}
+    assert world.image.config_overrides("topic", "t").keys() == {SOURCE_ID}
+    assert world.image.config_overrides("topic", "other") == {MARK: RESTORE}
     assert b"hidden" not in pack_snapshot(world.image.snapshot_records(), 0)
     assert all("final" in refusal(world, change) for change in (Pause("east"), Resume("east"), Alter("east")))
 
@@ -151,7 +151,7 @@ def test_a_deleted_mirrors_topics_stay_marked_until_a_new_one_of_its_name_is_pro
     assert world.image.mirrors["east"].created_ms == 0
     assert from_snapshot(world).mirrors == world.image.mirrors
     assert not refusal(world, promotion({"t": 2}, "second"))
-    assert MARK not in world.image.configs_of("topic", "t")
+    assert MARK not in world.image.config_overrides("topic", "t")
 
 
 @pytest.mark.parametrize("loss", ["truncated", "compacted"])
@@ -186,7 +186,7 @@ def test_there_is_no_safe_downgrade_once_a_mirror_was_created() -> None:
     assert not refusal(world, create())
     assert "'east' needs" in refusal(world, level(0, UNSAFE_DOWNGRADE))
     assert not refusal(world, Delete("east"))
-    world.machine.reset(from_snapshot(world), len(world.log))
+    world.machine.reset_to_image(from_snapshot(world), len(world.log))
     assert "only an unsafe" in refusal(world, level(0, SAFE_DOWNGRADE))
     assert not refusal(world, level(0, UNSAFE_DOWNGRADE))
 

@@ -45,7 +45,7 @@ def configure(world: World, broker: str, key: str, value: str) -> None:
 def used(world: World, key: str) -> str:
     """The value of topic t, which is the same for any node and file, from the log and from a snapshot."""
     (value,) = {
-        MetadataImage(file, node).build_from_snapshot(records).topic_config("t", key)
+        MetadataImage(file, node).build_from_snapshot(records).topic_config_value("t", key)
         for node, file in ((1, {}), (2, {MIN_ISR: "7", FLUSH: "os", UNCLEAN: "true"}))
         for records in (world.log, world.image.snapshot_records())
     }
@@ -157,7 +157,7 @@ def test_recovery_keeps_the_values_and_the_removal_of_a_lost_node_allows_no_uncl
     world = cluster({UNCLEAN: "true"}, {UNCLEAN: "true"}, {}, voters=3)
     world.topic()
     survivor = recovery.SurvivorReport(node=1, cluster_id="test", generation=0, metadata=(1, 1), copies=[])
-    assert recovery.rewrite_image(world.image, [survivor]).unclean == ["t"]
+    assert recovery.rewrite_image_for_recovery(world.image, [survivor]).unclean == ["t"]
     world.machine.handle(m.UnregisterNode(node=3), world.now)
     assert world.image.safety[UNCLEAN].value == "true"
     assert (world.image.min_isr("t"), world.image.allows_unclean_election("t")) == (2, False)

@@ -123,7 +123,9 @@ class Storm(RuleBasedStateMachine):
     def catch_up(self, topic: str, number: int) -> None:
         state = self.world.state(number, topic)
         if state.leader != -1:
-            members = [node for node in state.replicas if node == state.leader or self.world.image.is_eligible(node)]
+            members = [
+                node for node in state.replicas if node == state.leader or self.world.image.is_eligible_for_isr(node)
+            ]
             self.holders[where(state)] |= set(members)
             self.world.propose(members, number, topic)
 

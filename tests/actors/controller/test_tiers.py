@@ -13,7 +13,7 @@ from logeion.actors.controller.tiers import MAY_DELETE, POLICY
 from logeion.actors.metadata.features import OFFERED, OFFERED_WITH_STORE, TIERING_VERSION
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.tiers import TierRecord
-from logeion.actors.node.machine.slices import Dirty, SlicePeers, make_slice
+from logeion.actors.node.machine.slices import Dirty, SlicePeers, build_partition_metadata_slice
 from logeion.actors.node.machine.throttles import NOBODY
 from logeion.log.config import COPY_LAG, NO_COPIES, TIERED, LogConfig
 from logeion.wire.errors import InvalidConfigError
@@ -76,9 +76,11 @@ def test_the_slices_of_the_topic_follow_its_tier_id(world):
         before = len(world.log)
         assert not alter(world, settings)
         for record in world.log[before:]:
-            dirty.mark_affected(record)
+            dirty.mark_affected_slices(record)
         assert dirty.pop_dirty_keys([], world.image) == [(topic, 0), (topic, 1)]
-        assert bool(make_slice(world.image, SlicePeers(1), 0, 0, world.state(), NOBODY).tier_id) == (settings is ON)
+        assert bool(
+            build_partition_metadata_slice(world.image, SlicePeers(1), 0, 0, world.state(), NOBODY).tier_id
+        ) == (settings is ON)
 
 
 @pytest.mark.parametrize(
@@ -116,7 +118,7 @@ def test_no_default_compacts_a_tiered_topic_or_blocks_its_throttles(world):
     world.topic("t", [1], **ON, **{"local.retention.ms": "9"})
     assert "cannot be compacted" in alter(world, {"log.cleanup.policy": "compact"}, "")
     elsewhere = MetadataImage({POLICY: "compact"}).build_from_snapshot(world.image.snapshot_records())
-    assert not LogConfig.from_topic(elsewhere.topic_configs("t")).compact
+    assert not LogConfig.from_topic(elsewhere.effective_topic_configs("t")).compact
     assert not alter(world, {POLICY: "delete"})
     assert not alter(world, {"log.cleanup.policy": "compact", "log.retention.ms": "5"}, "")
     assert not alter(world, {"leader.replication.throttled.replicas": "*"})
@@ -162,7 +164,7 @@ def test_only_an_unsafe_downgrade_without_tiered_topics_gives_up_the_pending_rem
 
 def test_a_log_gets_its_local_retention_and_the_settings_of_uploads():
     config = LogConfig.from_topic({"retention.bytes": "7", "local.retention.ms": "3", COPY_LAG: "5", NO_COPIES: "true"})
-    assert (config.local_retention(), config.remote_copy_max_lag_ms, config.remote_log_copy_disable) == (
+    assert (config.local_retention_ms_and_bytes(), config.remote_copy_max_lag_ms, config.remote_log_copy_disable) == (
         (3, 7),
         5,
         True,

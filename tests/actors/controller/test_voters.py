@@ -36,11 +36,11 @@ def test_a_voter_that_is_not_registered_stays_where_it_was() -> None:
 
 
 def test_they_are_found_again_at_the_next_start_and_a_damaged_file_is_no_obstacle(tmp_path: Path) -> None:
-    assert voters.load(tmp_path) == {}
+    assert voters.load_voter_addresses(tmp_path) == {}
     known = {2: ("10.0.0.2", 9645), 11: ("fe80::b", 1)}
-    voters.save(tmp_path, known)
-    assert voters.load(tmp_path) == known
+    voters.save_voter_addresses(tmp_path, known)
+    assert voters.load_voter_addresses(tmp_path) == known
     for damage in ("", "{", '{"x": ["a", 1]}', "[]"):
         (tmp_path / voters.NAME).write_text(damage)
-        assert voters.load(tmp_path) == {}
-    voters.save(tmp_path / "not there", known)
+        assert voters.load_voter_addresses(tmp_path) == {}
+    voters.save_voter_addresses(tmp_path / "not there", known)

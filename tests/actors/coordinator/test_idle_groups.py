@@ -20,7 +20,7 @@ from logeion.actors.settings.sections import GroupsSection
 from logeion.client.admin.redrive import progress_group_id
 from logeion.log.steps import finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.receipts import receipt_group_name
 from logeion.wire.records import build_batch
 from tests.actors.coordinator.test_index import NOW, indexed, list_all
@@ -134,7 +134,7 @@ def test_metrics_get_few_unused_groups_and_each_group_that_returns(monkeypatch: 
         add(index, f"run-{days}", days)
     assert not survey_and_find_due(index) and not index.survey.warning
     add(index, "run-10", 0)
-    page = finish(index.list_positions(ListPositions(), 0))
+    page = finish(index.list_group_offsets(ListPositions(), 0))
     assert [group.group for group in page.groups] == ["run-1", "run-10", "run-2", "run-8", "service"]
     assert page.left_out == 2
 
@@ -157,7 +157,7 @@ def test_unchanged_groups_take_little_memory_and_lose_nothing(monkeypatch: pytes
 
 
 def test_markers_are_skipped_only_while_no_transaction_is_open() -> None:
-    index, marker = indexed(), build_marker(7, 0, commit=True, coordinator_epoch=0, timestamp=1)
+    index, marker = indexed(), build_txn_marker_batch(7, 0, commit=True, coordinator_epoch=0, timestamp=1)
     same_size = pack_batch(replace(read_header(marker), attributes=0x10), marker[HEADER_SIZE:])
     for rest in (b"", marker[:-1], same_size + marker):
         assert index.skip_irrelevant_markers(memoryview(marker * 5 + rest), len(marker)) == 4 * len(marker)
@@ -191,7 +191,7 @@ def test_a_replay_that_defers_batches_gives_the_same_groups(seed: int, monkeypat
             batch_of([Stored(records[0].key, b"of a later release")]),
             batch_of(group_records("other", "t", TOPIC_ID, time_ms) + records),
             build_batch([records[0].to_record()], producer_id=7, producer_epoch=0, base_sequence=0, transactional=True),
-            build_marker(7, 0, commit=chance.random() < 0.5, coordinator_epoch=0, timestamp=1),
+            build_txn_marker_batch(7, 0, commit=chance.random() < 0.5, coordinator_epoch=0, timestamp=1),
         ]
         batch = memoryview(chance.choice(choices))
         unreported += len(eager.apply_batch(batch, read_header(batch)))
@@ -217,7 +217,7 @@ def test_live_groups_are_listed_before_the_other_groups_are_decoded(monkeypatch:
         assert index.groups.defer_decoding(batch, read_header(batch))
     add(index, "new", 0)
     for after, expected in ((None, ["new", "nightly", "running"]), ("new", ["nightly", "running"])):
-        page = finish(index.list_live_positions(ListPositions(after=after), ["running", "unknown"], NOW))
+        page = finish(index.list_active_group_offsets(ListPositions(after=after), ["running", "unknown"], NOW))
         assert [group.group for group in page.groups] == expected and not page.complete
     assert not index.groups.skipped
     assert index.stored_records("unread") and index.groups.skipped

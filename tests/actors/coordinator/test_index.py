@@ -10,7 +10,7 @@ from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
 from logeion.actors.coordinator.step import Now
-from logeion.actors.coordinator.stored import Stored, assemble_group_records, pack, unpack
+from logeion.actors.coordinator.stored import Stored, assemble_group_records, pack_stored_records, unpack_stored_records
 from logeion.actors.messages import GroupEntry, GroupPositions, ListPositions
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
@@ -58,7 +58,9 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
     members = group.stable("a", "b")
     index = indexed(group.log)
     heir = GroupMachine("g", GroupsSection())
-    for record in assemble_group_records(stored for stored, _ in unpack(pack(index.stored_records("g")))):
+    for record in assemble_group_records(
+        stored for stored, _ in unpack_stored_records(pack_stored_records(index.stored_records("g")))
+    ):
         heir.replay(record)
     assert heir.describe() == group.machine.describe()
     assert sorted(heir.membership.members) == sorted(members)  # type: ignore[union-attr]
@@ -100,13 +102,13 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     group.stable("a", "b")
     others = [position(f"other-{number:05}", number) for number in range(PAGE_RECORDS + 10)]
     index = indexed(group.log, others)
-    first = finish(index.list_positions(ListPositions(), 0))
+    first = finish(index.list_group_offsets(ListPositions(), 0))
     assert first.more and (first.groups[0].group, first.groups[0].members, first.groups[0].topics) == ("g", 2, {})
     assert first.groups[8] == GroupPositions("other-00007", 0, {TOPIC_ID: [(0, 7)]})
-    rest = finish(index.list_positions(ListPositions(after=first.groups[-1].group), 0))
+    rest = finish(index.list_group_offsets(ListPositions(after=first.groups[-1].group), 0))
     assert not rest.more
     assert [group.group for group in first.groups + rest.groups] == sorted(index.groups)
-    assert finish(index.list_positions(ListPositions(after="zz"), 0)).groups == []
+    assert finish(index.list_group_offsets(ListPositions(after="zz"), 0)).groups == []
 
 
 @pytest.mark.second_tier

@@ -249,7 +249,7 @@ def test_the_protocol_all_support_and_most_prefer_wins() -> None:
 def test_a_bad_join_is_refused_and_leaves_no_trace(changes: dict[str, Any], error: type[errors.KafkaError]) -> None:
     group = Driver()
     assert group.answers[group.join(**changes)].code == error.code
-    assert not group.log and group.machine.idle
+    assert not group.log and group.machine.has_no_members
 
 
 def test_a_full_group_takes_nobody_else() -> None:

@@ -9,7 +9,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
-from logeion.actors.rules.consumer_protocol import read_assignment, write_assignment
+from logeion.actors.rules.consumer_protocol import decode_assignment, encode_assignment
 from logeion.client.consumer.assignors import Subscription, encode_subscription
 from logeion.client.positions import TopicPartition
 from logeion.wire import errors
@@ -35,7 +35,7 @@ class Group(Driver):
         return self.answers[self.join(member, protocols=self.protocols(owned), **changes)]
 
     def syncs(self, member: str, generation: int, **assignments: list[int]) -> Any:
-        shares = {name: write_assignment(3, [("t", p) for p in some]) for name, some in assignments.items()}
+        shares = {name: encode_assignment(3, [("t", p) for p in some]) for name, some in assignments.items()}
         return self.ask(m.SyncGroup(group="g", generation=generation, member_id=member, assignments=shares))
 
     def beats(self, member: str, generation: int) -> int:
@@ -50,7 +50,7 @@ class Group(Driver):
 
 def shares(answer: Any) -> list[int]:
     assert answer.code == 0
-    return [number for _, number in read_assignment(answer.assignment).partitions]
+    return [number for _, number in decode_assignment(answer.assignment).partitions]
 
 
 def test_a_live_classic_group_takes_a_consumer_in_and_hands_over_what_was_given_up() -> None:

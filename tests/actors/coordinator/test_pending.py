@@ -87,7 +87,7 @@ def test_a_position_in_doubt_is_deleted_with_its_group_or_topic() -> None:
 @pytest.mark.parametrize("later_commits", [False, True])
 def test_an_earlier_offset_counts_unless_a_later_transaction_commits_its_own(later_commits: bool) -> None:
     pending, earlier, later = Pending(), Stored(b"key", b"5"), Stored(b"key", b"9")
-    pending.add(1, "g", earlier)
-    pending.add(2, "g", later)
+    pending.add_transactional_write(1, "g", earlier)
+    pending.add_transactional_write(2, "g", later)
     assert pending.end_transaction(2, later_commits) == [("g", later if later_commits else None)]
     assert pending.end_transaction(1, True) == [("g", None if later_commits else earlier)]

@@ -274,10 +274,10 @@ def test_a_short_idle_time_waits_for_the_first_request_and_seldom_checks_a_group
     def checks(*, idle: bool) -> list[float]:
         """When the service checks for idleness in its first minute, without any request."""
         times = [0.0]
-        loop, machine = Mock(time=lambda: times[-1]), Mock(idle=idle)
+        loop, machine = Mock(time=lambda: times[-1]), Mock(has_no_members=idle)
         parts = {name: Mock() for name in ("store", "index", "went_idle", "on_state", "on_event")}
         service = group_service.GroupService(Mock(loop=loop), Mock(), machine, idle_s=1, grace_s=15, **parts)
-        service.apply_step = Mock()
+        service.append_records_and_reply = Mock()
         while times[-1] < 60 and not service.leaving:
             service._stop_if_idle()
             times.append(times[-1] + loop.call_later.call_args.args[0])

@@ -37,7 +37,7 @@ def test_each_new_member_has_all_partitions_in_its_first_answer_and_disturbs_no_
     assert [assigned(group.ask(work(member, 0, "t", "later"))) for member in "ab"] == [{TOPIC_ID: 4}] * 2
     written = len(group.log)
     assert assigned(group.ask(work("a", 1))) is None and len(group.log) == written
-    assert group.machine.list_entry() == m.GroupEntry(
+    assert group.machine.to_list_groups_entry() == m.GroupEntry(
         group="g", group_type="share", state="Stable", protocol_type="share"
     )
 
@@ -74,7 +74,7 @@ def test_wrong_heartbeats_get_kafkas_codes_and_change_nothing() -> None:
 
 def test_a_silent_member_is_removed_and_the_empty_group_stays_until_it_is_deleted() -> None:
     group = Driver()
-    group.machine.configure({"share.session.timeout.ms": "50000", "share.heartbeat.interval.ms": "7000"})
+    group.machine.apply_group_configs({"share.session.timeout.ms": "50000", "share.heartbeat.interval.ms": "7000"})
     assert group.ask(work("a", 0, "t")).heartbeat_interval_ms == 7_000
     group.wait(49)
     assert group.ask(m.DeleteGroup(group="g")).code == errors.NonEmptyGroupError.code

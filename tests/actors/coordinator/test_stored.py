@@ -21,7 +21,7 @@ from logeion.log.log import Log
 from logeion.log.steps import finish
 from logeion.wire.batch import iter_headers, read_header
 from logeion.wire.errors import MalformedError
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.records import build_batch
 from tests.log.world import compact
 
@@ -120,7 +120,9 @@ class History:
         commit, writes = self.chance.random() < 0.6, self.open.pop(producer, [])
         self.epochs[producer] += 1
         self.append(
-            build_marker(producer, self.epochs[producer], commit=commit, coordinator_epoch=1, timestamp=self.now)
+            build_txn_marker_batch(
+                producer, self.epochs[producer], commit=commit, coordinator_epoch=1, timestamp=self.now
+            )
         )
         self.counted += writes if commit else []
 

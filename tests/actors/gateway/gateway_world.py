@@ -63,9 +63,9 @@ class Client:
 class Certain:
     """A gateway that knows who leads."""
 
-    confirmed = True
+    is_confirmed = True
 
-    async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
+    async def wait_for_confirmation(self, timeout_s: float, *, began: float | None = None) -> bool:
         return self.confirmed
 
 
@@ -112,7 +112,7 @@ class World:
         """Nobody should be asked."""
         raise AssertionError(f"not expected: {message}")
 
-    async def wait_applied(self, committed: int, timeout_s: float) -> bool:
+    async def wait_for_metadata_offset(self, committed: int, timeout_s: float) -> bool:
         self.applied_waits.append(committed)
         return True
 
@@ -135,7 +135,9 @@ class World:
         assert timeout_s > 0
         return self.partition(topic_id, partition, make(self.image.topics[topic_id].partitions[partition].leader_epoch))
 
-    async def call_replica(self, topic_id: str, partition: int, message: m.Message, timeout_s: float) -> m.Message:
+    async def call_local_follower(
+        self, topic_id: str, partition: int, message: m.Message, timeout_s: float
+    ) -> m.Message:
         assert timeout_s > 0
         return self.replica(topic_id, partition, message)
 

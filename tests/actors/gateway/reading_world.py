@@ -15,7 +15,7 @@ from logeion.actors.gateway.records.sources import FetchSource
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import lane_table as processes
 from logeion.actors.lanes.lane import socket_path
-from logeion.actors.messages import Hello, PartitionRunning, leader_socket
+from logeion.actors.messages import Hello, PartitionRunning, leader_socket_name
 from logeion.actors.metadata.image import MetadataRecord, TopicCreated
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
@@ -171,7 +171,7 @@ class Node:
             actor="partition", kind="partition", node=1, pid=os.getpid(), topic_id=TOPIC, partition=index, epoch=epoch
         )
         log = Log.open(self.folder / f"{NAME}-{index}", self.log_config, now_ms=0, topic_id=TOPIC)
-        path = socket_path(self.run_dir, leader_socket(TOPIC, index))
+        path = socket_path(self.run_dir, leader_socket_name(TOPIC, index))
         system = Named(self.config, self.worker, hello)
         return LeaderService(system, log=log, hello=hello, path=path, fatal=_raise, syncs=syncs_of(system))
 

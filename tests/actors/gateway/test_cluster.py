@@ -15,7 +15,7 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.gateway.transactions.producer_ids import init_producer_id
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged
-from logeion.actors.rules.producer_ids import first_id
+from logeion.actors.rules.producer_ids import first_producer_id
 from logeion.actors.settings.config import Config
 from logeion.wire import apis
 from logeion.wire.errors import RequestTimedOutError
@@ -124,7 +124,7 @@ def test_each_producer_gets_an_id_of_its_own_from_blocks(version: int) -> None:
         return await asyncio.gather(*(world.ask(init_producer_id, 22, version, request) for _ in range(3)))
 
     answers = [ours for ours, _ in asyncio.run(three())]
-    first = first_id(world.image.cluster_id)
+    first = first_producer_id(world.image.cluster_id)
     assert [(answer.error_code, answer.producer_id - first, answer.producer_epoch) for answer in answers] == [
         (0, 1000, 0),
         (0, 1001, 0),
@@ -160,7 +160,7 @@ def test_a_controller_that_goes_away_is_asked_again() -> None:
 
     world.controller = gone
     ours = ask(world, init_producer_id, 22, 4, apis.InitProducerIdRequest(transactional_id=None))
-    assert (ours.error_code, ours.producer_id) == (0, first_id(world.image.cluster_id) + 1000)
+    assert (ours.error_code, ours.producer_id) == (0, first_producer_id(world.image.cluster_id) + 1000)
 
 
 def test_a_controller_that_stays_away_is_answered_by_what_clients_ask_again_after() -> None:

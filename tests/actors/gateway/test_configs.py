@@ -125,12 +125,12 @@ def test_keys_are_set_deleted_appended_and_subtracted(version: int) -> None:
     world = governed()
     changes = [("retention.ms", 1, None), ("segment.bytes", 0, "1048576"), ("cleanup.policy", 2, "compact")]
     assert incremental(world, version, TOPIC, "orders", *changes).error_code == 0
-    assert world.image.configs_of("topic", "orders") == {
+    assert world.image.config_overrides("topic", "orders") == {
         "segment.bytes": "1048576",
         "cleanup.policy": "delete,compact",
     }
     assert incremental(world, version, TOPIC, "orders", ("cleanup.policy", 3, "delete")).error_code == 0
-    assert world.image.configs_of("topic", "orders")["cleanup.policy"] == "compact"
+    assert world.image.config_overrides("topic", "orders")["cleanup.policy"] == "compact"
 
 
 @pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_a_change_that_cannot_be_made_says_why(
     response = incremental(world, 1, kind, name, ("segment.bytes", 0, "1048576"), change)
     assert response.error_code == code and response.error_message
     assert (response.resource_type, response.resource_name) == (kind, name)
-    assert world.image.configs_of("topic", "orders") == {"retention.ms": "1000"}, "all changes or none"
+    assert world.image.config_overrides("topic", "orders") == {"retention.ms": "1000"}, "all changes or none"
 
 
 @pytest.mark.parametrize("version", range(3))
@@ -167,7 +167,7 @@ def test_the_old_form_replaces_all_that_was_set(version: int) -> None:
         request = apis.AlterConfigsRequest(resources=[resource], validate_only=validate_only)
         ours, _ = asyncio.run(world.ask(alter_configs, 33, version, request))
         assert [(response.error_code, response.error_message) for response in ours.responses] == [(0, None)]
-        now = world.image.configs_of("topic", "orders")
+        now = world.image.config_overrides("topic", "orders")
         assert now == ({"retention.ms": "1000"} if validate_only else {"segment.bytes": "1048576"})
 
 

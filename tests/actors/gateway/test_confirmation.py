@@ -68,7 +68,7 @@ def in_cluster(tmp_path: Path, body: Body, *, voters: bool = True) -> None:
 
 def test_a_node_that_is_alone_is_certain(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
-        assert await gateway.cluster.confirmation.confirm(0.1) and controller.asked == 0
+        assert await gateway.cluster.confirmation.wait_for_confirmation(0.1) and controller.asked == 0
 
     in_cluster(tmp_path, body, voters=False)
 
@@ -76,11 +76,11 @@ def test_a_node_that_is_alone_is_certain(tmp_path: Path) -> None:
 def test_one_answer_serves_all_who_ask_for_half_a_session(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS), 20, 8_000)
-        assert all(await asyncio.gather(*(gateway.cluster.confirmation.confirm(5) for _ in range(20))))
-        assert gateway.cluster.confirmation.confirmed and controller.asked == 1
-        while gateway.cluster.confirmation.confirmed:
+        assert all(await asyncio.gather(*(gateway.cluster.confirmation.wait_for_confirmation(5) for _ in range(20))))
+        assert gateway.cluster.confirmation.is_confirmed and controller.asked == 1
+        while gateway.cluster.confirmation.is_confirmed:
             await asyncio.sleep(0.01)
-        assert await gateway.cluster.confirmation.confirm(5) and controller.asked == 2
+        assert await gateway.cluster.confirmation.wait_for_confirmation(5) and controller.asked == 2
 
     in_cluster(tmp_path, body)
 
@@ -89,14 +89,14 @@ def test_who_must_be_right_is_confirmed_by_a_question_that_was_asked_after_he_ca
     """A leader that lives may be replaced at any time: by a drain, or by a reassignment."""
 
     async def body(gateway: GatewayState, controller: Controller) -> None:
-        confirm, clock = gateway.cluster.confirmation.confirm, gateway.cluster.loop.time
+        confirm, clock = gateway.cluster.confirmation.wait_for_confirmation, gateway.cluster.loop.time
         controller.quorum = quorum(len(RECORDS), 20, 20)
         assert await confirm(5, began=clock()) and await confirm(5, began=clock()) and controller.asked == 2
         early = clock()
         controller.quorum = quorum(len(RECORDS) + 1, 20, 20)
         asked = [asyncio.ensure_future(confirm(5, began=early)) for _ in range(5)]
         await asyncio.sleep(0.05)  # nothing may happen
-        assert gateway.cluster.confirmation.confirmed and not any(task.done() for task in asked)
+        assert gateway.cluster.confirmation.is_confirmed and not any(task.done() for task in asked)
         gateway.apply_metadata(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
         assert all(await asyncio.gather(*asked)) and controller.asked == 3
 
@@ -107,8 +107,8 @@ def test_an_answer_that_takes_over_half_a_session_serves_only_those_who_waited_f
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum, controller.delay_s = quorum(len(RECORDS), 20, 20), 0.25
         for asked in (1, 2):
-            assert await gateway.cluster.confirmation.confirm(3)
-            assert controller.asked == asked and not gateway.cluster.confirmation.confirmed
+            assert await gateway.cluster.confirmation.wait_for_confirmation(3)
+            assert controller.asked == asked and not gateway.cluster.confirmation.is_confirmed
 
     in_cluster(tmp_path, body)
 
@@ -117,15 +117,15 @@ def test_a_lost_lane_ends_the_lease_and_an_answer_on_its_way_gives_no_new_one(tm
     async def body(gateway: GatewayState, controller: Controller) -> None:
         confirmation, clock = gateway.cluster.confirmation, gateway.cluster.loop.time
         controller.quorum, controller.delay_s = quorum(len(RECORDS), 20, 20), 0.02
-        assert await confirmation.confirm(3)
+        assert await confirmation.wait_for_confirmation(3)
         before = clock()
-        waiting = asyncio.ensure_future(confirmation.confirm(3, began=before))
+        waiting = asyncio.ensure_future(confirmation.wait_for_confirmation(3, began=before))
         while controller.asked < 2:
             await asyncio.sleep(0)
         gateway.cluster.set_controller_lane(None)
-        assert not confirmation.confirmed
-        assert await waiting and confirmation.has_held_since(before) and not confirmation.confirmed
-        assert await confirmation.confirm(3) and confirmation.confirmed
+        assert not confirmation.is_confirmed
+        assert await waiting and confirmation.has_held_since(before) and not confirmation.is_confirmed
+        assert await confirmation.wait_for_confirmation(3) and confirmation.is_confirmed
 
     in_cluster(tmp_path, body)
 
@@ -135,9 +135,9 @@ def test_a_controller_that_refuses_at_once_is_not_asked_without_a_pause(tmp_path
 
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS), 20, 20)
-        assert await gateway.cluster.confirmation.confirm(5)
+        assert await gateway.cluster.confirmation.wait_for_confirmation(5)
         controller.quorum = quorum(len(RECORDS), -1, -1)
-        assert not await gateway.cluster.confirmation.confirm(0.1, began=gateway.cluster.loop.time())
+        assert not await gateway.cluster.confirmation.wait_for_confirmation(0.1, began=gateway.cluster.loop.time())
         assert 1 < controller.asked < 10
 
     in_cluster(tmp_path, body)
@@ -146,7 +146,7 @@ def test_a_controller_that_refuses_at_once_is_not_asked_without_a_pause(tmp_path
 def test_what_is_committed_must_be_known_here_first(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS) + 1, 20, 20)
-        asked = asyncio.ensure_future(gateway.cluster.confirmation.confirm(5))
+        asked = asyncio.ensure_future(gateway.cluster.confirmation.wait_for_confirmation(5))
         await asyncio.sleep(0.05)  # nothing may happen
         assert not asked.done()
         gateway.apply_metadata(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
@@ -158,7 +158,7 @@ def test_what_is_committed_must_be_known_here_first(tmp_path: Path) -> None:
 def test_a_controller_that_was_stopped_itself_is_not_believed(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS), 8_000, -1)
-        asked = asyncio.ensure_future(gateway.cluster.confirmation.confirm(5))
+        asked = asyncio.ensure_future(gateway.cluster.confirmation.wait_for_confirmation(5))
         await asyncio.sleep(0.1)  # nothing may happen
         assert not asked.done() and controller.asked >= 1
         controller.quorum = quorum(len(RECORDS), 10, -1)

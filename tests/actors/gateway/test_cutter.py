@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from logeion.actors.gateway.queues.cutter import DECOMPRESSED_MAX, KEPT_MAX, BatchCutter
 from logeion.actors.messages import FileSpan
-from logeion.actors.queues.batches import mark_sparse, merge_adjacent_spans
+from logeion.actors.queues.batches import mark_spans_worth_cutting, merge_adjacent_spans
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header, verify_crc
 from logeion.wire.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from logeion.wire.records import Record, build_batch, read_records
@@ -127,4 +127,6 @@ def test_one_queue_keeps_only_a_few_batches() -> None:
 )
 def test_only_large_batches_with_few_acquired_records_are_cut(size: int, ranges: list, expected: list) -> None:
     spans = [FileSpan(0, (1, 1), number * size, size, number * 1000, "", 1000) for number in range(2)]
-    assert [(span.size, span.sparse) for span in merge_adjacent_spans(mark_sparse(spans, ranges), 50 * MB)] == expected
+    assert [
+        (span.size, span.sparse) for span in merge_adjacent_spans(mark_spans_worth_cutting(spans, ranges), 50 * MB)
+    ] == expected

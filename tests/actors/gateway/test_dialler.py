@@ -184,7 +184,9 @@ def test_a_group_index_that_comes_and_goes_at_once_is_waited_for_again(tmp_path:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         groups = gateway.groups
-        asked = asyncio.ensure_future(groups.query_index((INTERNAL, 0), m.ListGroups(), m.GroupsListed, Deadline(0.2)))
+        asked = asyncio.ensure_future(
+            groups.query_group_index((INTERNAL, 0), m.ListGroups(), m.GroupsListed, Deadline(0.2))
+        )
         await asyncio.sleep(0)
         groups.on_node_message(m.IndexRunning(topic_id=INTERNAL, partition=0, epoch=3, incarnation=5))
         groups.on_node_message(m.IndexStopped(topic_id=INTERNAL, partition=0, incarnation=5))

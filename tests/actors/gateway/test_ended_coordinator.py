@@ -41,7 +41,7 @@ class LateNode(World):
             raise ConnectionRefusedError
         return SimpleNamespace(peer=SimpleNamespace(incarnation=2), closed=False, close=lambda reason: None)
 
-    async def request(self, lane, message, timeout_s):
+    async def request_with_hang_detection(self, lane, message, timeout_s):
         self.received.append(message)
         return m.GroupsListed(groups=[])
 

@@ -54,7 +54,7 @@ def test_a_response_stays_within_its_share_but_has_one_batch(tmp_path: Path) -> 
 async def room_for_one_cold_fetch(gateway: Gateway) -> loaded_fetches.LoadedFetches:
     await gateway.watch()
     await gateway.produce(BATCH)
-    gateway.files.is_cached = Mock(return_value=False)
+    gateway.files.is_in_page_cache = Mock(return_value=False)
     gateway.state.partitions.loaded.limit = 1
     return gateway.state.partitions.loaded
 

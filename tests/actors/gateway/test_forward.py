@@ -477,5 +477,5 @@ def test_only_what_a_log_would_recognise_moves_to_another_host() -> None:
     for name, idempotent in (("c", False), ("d", True)):
         held_batches.hold_new_batch(Held(name, idempotent, -1, 1_000), 2)
     assert [held.work for held in held_batches.on_leader_moved(3)] == ["c"]
-    assert not held_batches.empty
+    assert not held_batches.is_empty
     assert [held.work for held in held_batches.resume_sending()] == ["a", "d"]

@@ -68,7 +68,7 @@ class Coordinators:
         return cast(m.OffsetsFetched, await ask)
 
     async def list_local_groups(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
-        return [machine.list_entry() for machine in self.machines.values()]
+        return [machine.to_list_groups_entry() for machine in self.machines.values()]
 
 
 class GroupWorld(World):
@@ -150,7 +150,7 @@ def test_a_group_without_a_name_and_metadata_that_cannot_be_stored_are_refused_b
 def test_a_heartbeat_to_a_group_that_still_loads_is_well(version: int) -> None:
     world = GroupWorld()
     world.groups.refusal = errors.CoordinatorLoadInProgressError("it starts")
-    assert world.call(membership.heartbeat, 12, version, apis.HeartbeatRequest(group_id="g")).error_code == 0
+    assert world.call(membership.handle_heartbeat, 12, version, apis.HeartbeatRequest(group_id="g")).error_code == 0
     assert world.join().error_code == errors.CoordinatorLoadInProgressError.code
 
 
@@ -160,7 +160,7 @@ def test_a_refusal_of_the_coordinator_is_the_clients_code_in_every_answer() -> N
     code = errors.NotCoordinatorError.code
     assert world.join().error_code == code
     assert world.call(membership.sync_group, 14, 5, apis.SyncGroupRequest(group_id="g")).error_code == code
-    assert world.call(membership.heartbeat, 12, 4, apis.HeartbeatRequest(group_id="g")).error_code == code
+    assert world.call(membership.handle_heartbeat, 12, 4, apis.HeartbeatRequest(group_id="g")).error_code == code
     assert world.call(membership.leave_group, 13, 5, apis.LeaveGroupRequest(group_id="g")).error_code == code
     assert world.commit(9) == [code]
     for version in (1, 2, 7):
@@ -215,7 +215,7 @@ def test_offsets_are_not_told_if_another_node_leads_their_partition_after_the_re
 def test_a_late_read_of_offsets_sends_the_client_away_only_if_the_node_may_be_cut_off(confirmed, error) -> None:
     world, lane = World(), AsyncMock()
     # On a quiet cluster no confirmation holds until one is asked for.
-    world.confirmation = AsyncMock(confirmed=False, confirm=AsyncMock(return_value=confirmed))
+    world.confirmation = AsyncMock(is_confirmed=False, wait_for_confirmation=AsyncMock(return_value=confirmed))
     lane.request.side_effect = LaneTimeout("no answer")
     request = apis.OffsetFetchRequest(groups=[apis.OffsetFetchRequestGroup(group_id="g", topics=None)])
     with patch.object(world.groups, "_get_or_dial_lane", return_value=lane):
@@ -230,7 +230,7 @@ def test_heartbeats_know_member_and_generation(version: int) -> None:
 
     def beaten(member_id: str, generation: int) -> int:
         request = apis.HeartbeatRequest(group_id="g", generation_id=generation, member_id=member_id)
-        return int(world.call(membership.heartbeat, 12, version, request).error_code)
+        return int(world.call(membership.handle_heartbeat, 12, version, request).error_code)
 
     assert [beaten(member, 1), beaten(member, 0), beaten("nobody", 1)] == [0, 22, 25]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.gateway.records.recent_producers import CLIENT_ID_MAX, KEPT_MAX, RecentProducers
-from logeion.console.producers import LISTED_MAX, RECENT_S, merge_producers
+from logeion.console.producers import LISTED_MAX, RECENT_S, merge_producer_lists
 
 
 def write(producers: RecentProducers, client_id: str, now: float, topic: str = "t", records: int = 5) -> None:
@@ -55,7 +55,7 @@ def test_the_lists_of_gateways_add_up_within_the_limit() -> None:
         for number in range(LISTED_MAX - 1):
             write(producers, f"{second}-{number}", second)
         write(producers, "both", second)
-    merged = merge_producers([producers.list_producers("t", 1.0) for producers in gateways])
+    merged = merge_producer_lists([producers.list_producers("t", 1.0) for producers in gateways])
     first = merged.rows[0]
     assert (first.client_id, first.records, first.records_per_s, first.idle_ms) == ("both", 10, 10, 0)
     assert merged.more and len(merged.rows) == LISTED_MAX

@@ -56,7 +56,7 @@ def test_a_session_ends_only_with_the_connection_of_its_latest_request() -> None
     session, _ = known.open_or_continue("g", "m", 0, "one")
     known.open_or_continue("g", "m", 0, "two")
     assert (known.sessions_of_connection("one"), known.sessions_of_connection("two")) == ([], [session])
-    known.close(session)
+    known.remove_session(session)
     assert (len(known), known.sessions_of_connection("two")) == (0, [])
 
 
@@ -74,5 +74,5 @@ def test_a_closed_session_makes_room_for_the_partitions_of_others(monkeypatch: p
     first, _ = known.open_or_continue("g", "first", 0, "one", [A, B])
     with pytest.raises(errors.ShareSessionLimitReachedError):
         known.open_or_continue("g", "second", 0, "two", [A, B])
-    known.close(first)
+    known.remove_session(first)
     known.open_or_continue("g", "second", 0, "two", [A, B, C])

@@ -145,7 +145,7 @@ def test_a_new_leaders_record_is_seen_before_the_old_leaders_end_is_known(tmp_pa
 
 async def make_busy(node: Node, gateway: Gateway) -> int:
     """Let the first leader defer its file for good, until that lacks a record. Returns the log's end."""
-    with mock.patch.object(commits.Commits, "_end_period"):
+    with mock.patch.object(commits.Commits, "_end_deferral_period"):
         while not node.leaders[0].publisher.deferred:
             await gateway.produce()
     return await gateway.produce() + 1
@@ -222,7 +222,7 @@ def test_a_busy_leader_does_not_rest_and_leaves_a_file_that_tells_all(tmp_path: 
         end, leader = await make_busy(node, gateway), node.leaders.pop(0)
         assert not leader.close_files_if_idle() and not leader.close_files_if_idle()
         leader.close()
-        assert (tmp_path / f"{NAME}-0" / "leader-state").read_bytes() == leader_state.encode(leader._log_state())
+        assert (tmp_path / f"{NAME}-0" / "leader-state").read_bytes() == leader_state.encode_state(leader._log_state())
         assert (await gateway.fetch({0: end - 1}).rows())[0].records == node.written()[-len(batch()) :]
 
     on_node(tmp_path, body)
@@ -332,7 +332,7 @@ def test_one_of_two_gateways_reads_new_batches_once_and_no_state_file(tmp_path: 
             known = len(node.written())
             await other.produce(batch(b"other"))
             await reads.produce()
-            for calls in (["identity_at", "pread"], []):
+            for calls in (["device_and_inode_at", "pread"], []):
                 reads.files.calls.clear()
                 [row] = await reads.fetch({0: offset}).rows()
                 assert row.records == node.written()[known:] and reads.files.calls == THE_BELL + calls
@@ -380,9 +380,11 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
         await gateway.watch(0, 1)
         await gateway.produce()
         confirmation = Mock(
-            confirmed=False, has_held_since=lambda began: False, confirm=mock.AsyncMock(return_value=False)
+            is_confirmed=False,
+            has_held_since=lambda began: False,
+            wait_for_confirmation=mock.AsyncMock(return_value=False),
         )
-        confirmation.is_expected_soon.return_value, confirmation.is_fresh.return_value = True, False
+        confirmation.is_expected_soon.return_value, confirmation.is_confirmed_since.return_value = True, False
         gateway.state.cluster.confirmation = confirmation
         rows = await gateway.fetch({0: 0, 1: 0}).rows()
         assert [row.high_watermark for row in rows] == [1, -1] and rows[0].records == node.written()
@@ -390,7 +392,7 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
         assert (beyond.error_code, beyond.high_watermark) == (0, -1)
         assert confirmation.confirm.await_count == 2, "once for each fetch"
 
-        confirmation.confirmed, confirmation.has_held_since = True, lambda began: True
+        confirmation.is_confirmed, confirmation.has_held_since = True, lambda began: True
         [beyond] = await gateway.fetch({0: 9}).rows()
         assert beyond.error_code == 0, "an earlier confirmation resets no reader"
 
@@ -403,7 +405,7 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
 def test_a_client_that_leaves_while_its_records_come_from_the_disk_is_not_answered(tmp_path: Path) -> None:
     async def body(node: Node, reads: Gateway) -> None:
         await reads.produce()
-        reads.files.is_cached = Mock(return_value=False)
+        reads.files.is_in_page_cache = Mock(return_value=False)
         load = reads.state.partitions.cold.load_into_page_cache = Mock()
         client = reads.fetch({0: 0})
         await until(lambda: load.called)

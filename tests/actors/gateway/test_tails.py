@@ -18,7 +18,7 @@ def filled(*batches: tuple[int, int, int, bytes]) -> tuple[Tail, list[Callable[[
     timers: list[Callable[[], None]] = []
     tail, tails = Tail(), Tails(lambda _, due: timers.append(due), 16 << 20)
     for batch in batches:
-        tails.add(tail, *batch)
+        tails.cache_batch(tail, *batch)
     return tail, timers
 
 
@@ -80,7 +80,7 @@ def test_a_tail_gives_what_the_log_has_or_nothing(steps: list[tuple[int, str, in
             base = log[-1][1] if log else 0
             log.append((base, base + count, b"<%d>" % number))
             if what == "add":
-                tails.add(tail, epochs[index], *log[-1])
+                tails.cache_batch(tail, epochs[index], *log[-1])
                 assert tail.read(epochs[index], base, base + count, ANY_SIZE) == log[-1][2]
         for _, end, _ in log:
             for offset in range(end):

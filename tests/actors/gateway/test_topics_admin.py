@@ -56,7 +56,7 @@ def test_a_topic_is_created_in_every_version(version: int) -> None:
     assert (result.name, result.error_code, result.error_message) == ("new", 0, None)
     created = world.image.topic("new")
     assert created and len(created.partitions) == 2
-    assert world.image.configs_of("topic", "new") == {"retention.ms": "5"}
+    assert world.image.config_overrides("topic", "new") == {"retention.ms": "5"}
     if version >= 5:
         assert (result.num_partitions, result.replication_factor) == (2, 1)
         configs = {config.name: (config.value, config.config_source) for config in result.configs}

@@ -102,13 +102,16 @@ def test_cached_metadata_stays_right_while_leaders_come_and_go(tmp_path: Path) -
 def test_the_metadata_log_is_waited_for_up_to_an_offset(tmp_path: Path) -> None:
     async def work(gateway: GatewayState) -> None:
         first = gateway.cluster.applied
-        waiting = {ahead: asyncio.ensure_future(gateway.cluster.wait_applied(first + ahead, 5)) for ahead in (3, 1, 2)}
+        waiting = {
+            ahead: asyncio.ensure_future(gateway.cluster.wait_for_metadata_offset(first + ahead, 5))
+            for ahead in (3, 1, 2)
+        }
         for at in range(3):
             await turn()
             assert [ahead for ahead, task in sorted(waiting.items()) if task.done()] == list(range(1, at + 1))
             gateway.apply_metadata(first + at, first + at + 1, [partition(OTHER, 0, epoch=9 + at)], False)
         assert all(await asyncio.gather(*waiting.values()))
-        assert not await gateway.cluster.wait_applied(gateway.cluster.applied + 1, 0.01)
+        assert not await gateway.cluster.wait_for_metadata_offset(gateway.cluster.applied + 1, 0.01)
 
     run(tmp_path, work)
 

@@ -113,7 +113,7 @@ def run(folder: Path, body: Body, limit_s: float = 20) -> None:
 
 
 def said(lane: int, message: Any, request: int = 0) -> bytes:
-    return frames.pack(lane << 32 | request, message, ())[0][0]  # type: ignore[return-value]
+    return frames.encode_frame(lane << 32 | request, message, ())[0][0]  # type: ignore[return-value]
 
 
 RAW = Hello(actor="raw", kind="test", node=1, pid=1, to="partition", process="raw.sock")

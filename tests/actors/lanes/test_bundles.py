@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from logeion.actors.lanes.bundles import BETWEEN_HOSTS, PART_MAX, WITHIN_HOST, NextBundle
-from logeion.actors.lanes.lane import Lane, LaneError, unpack
+from logeion.actors.lanes.lane import Lane, LaneError, decode_frame
 from logeion.actors.lanes.multiplexer import RELAY_MAX
 from logeion.actors.messages import Acknowledge, Append, Appended, Bundle, LogFetched, Message, encode
 from tests.actors.lanes.lane_table_world import World, run, run_by, until
@@ -41,7 +41,7 @@ async def test_many_lanes_share_one_message(world: World) -> None:
         assert write.call_count == 0
         await until(lambda: all(heard))
         assert write.call_count == 1
-        _, sent, _ = unpack(memoryview(b"".join(write.call_args.args[0])))
+        _, sent, _ = decode_frame(memoryview(b"".join(write.call_args.args[0])))
         assert len(sent.parts) == 101
 
 
@@ -81,7 +81,7 @@ def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch
             for lane in lanes:
                 lane.tell(ANSWER, [b"four"])
             await until(lambda: all(heard))
-        _, sent, _ = unpack(memoryview(b"".join(write.call_args.args[0])))
+        _, sent, _ = decode_frame(memoryview(b"".join(write.call_args.args[0])))
         assert encode(sent) == encode(SharedFetch(parts=[(lane._number, ANSWER, 4) for lane in lanes]))
 
     run(tmp_path, body)

@@ -37,14 +37,14 @@ def test_frames_wait_in_order_and_one_above_the_limit_passes(frames: int) -> Non
     assert clients.loop.call_later.call_count == 1, "a frame that waits has no deadline"
     gone.close("")
     clients.requests.bytes -= 1
-    clients.intake.admit_waiting()
+    clients.intake.admit_waiting_frames()
     clients.intake.on_frame_progress(huge, 9 * LIMIT)
     assert huge.on_frame_admitted.called and not (
         huge.close.called or small.on_frame_admitted.called or gone.on_frame_admitted.called
     )
     clients.intake.release_frame_memory(huge)
     assert small.on_frame_admitted.called
-    assert clients.requests.begin_wait.mock_calls == clients.requests.end_wait.mock_calls != []
+    assert clients.requests.report_wait_started.mock_calls == clients.requests.report_wait_ended.mock_calls != []
 
 
 def test_only_a_stalled_frame_loses_its_reservation() -> None:
@@ -91,7 +91,7 @@ def test_small_requests_do_not_wait_behind_a_bulk_import() -> None:
     waiting = [stream for stream in map(send, [bulk] * 70) if not stream.on_frame_admitted.called]
     assert all(send(small).on_frame_admitted.called for _ in range(300)) and not load.full
     load.release_request_bytes(bulk)
-    clients.intake.admit_waiting()
+    clients.intake.admit_waiting_frames()
     assert waiting[0].on_frame_admitted.called and not waiting[1].on_frame_admitted.called, (
         "nor do small requests starve the import"
     )

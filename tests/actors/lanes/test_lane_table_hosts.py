@@ -10,7 +10,7 @@ import pytest
 
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.bind import bind
-from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_actor_ended
+from logeion.actors.lanes.cluster_port import HostPort, connect_and_authenticate, has_actor_ended
 from logeion.actors.lanes.handover import Inbox
 from logeion.actors.messages import Hello, Ping, Pong
 from tests.actors.lanes.hosts import dial_host
@@ -59,7 +59,7 @@ def test_two_processes_of_different_hosts_have_one_connection(tmp_path: Path) ->
         listener = lanes.LaneListener(loop, lanes.socket_path(tmp_path, "old"), old.append)
 
         async def far(name: str) -> lanes.Lane:
-            sock = await connect_host(loop, host, number, name, secret=SECRET)
+            sock = await connect_and_authenticate(loop, host, number, name, secret=SECRET)
             return await world.near.open_lane_on_socket(sock, hello=hello("replica"))
 
         # All at once, and one after another.
@@ -95,7 +95,7 @@ def test_who_speaks_before_he_is_greeted_loses_the_connection(tmp_path: Path) ->
             taken.append(sock)
 
         inbox = Inbox(world.near.loop, tmp_path / "rude.in", take)
-        sock = await connect_host(world.near.loop, host, number, "rude", secret=SECRET)
+        sock = await connect_and_authenticate(world.near.loop, host, number, "rude", secret=SECRET)
         with pytest.raises(lanes.LaneClosed):
             await world.near.open_lane_on_socket(sock)
         assert world.connections == 0

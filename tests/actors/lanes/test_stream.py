@@ -277,7 +277,7 @@ def test_a_frame_that_would_fit_into_one_read_waits_for_memory_too(fresh_intake:
         sender.sendall(framed(bytes(30_000)))
         await until(lambda: fresh_intake.waiting)
         requests.bytes = 0
-        fresh_intake.admit_waiting()
+        fresh_intake.admit_waiting_frames()
         await until(lambda: end.frames == [bytes(30_000)] * 2)
         end.stream.close("done")
         sender.close()

@@ -61,7 +61,7 @@ def test_a_request_that_is_not_answered_at_once_is_told_to_node_again_and_again(
     async def body(suspicion: Suspicion, lane: Lane, told: list[Message], heard: list[AnyMessage]) -> None:
         replies: list[AnyMessage | LaneError] = []
         for _ in range(3):
-            suspicion.call(lane, DescribeLog(), on_reply=replies.append, timeout_s=0.5)
+            suspicion.call_with_hang_detection(lane, DescribeLog(), on_reply=replies.append, timeout_s=0.5)
         await until(lambda: len(told) >= 2)
         assert set(map(repr, told)) == {repr(SUSPECT)}
         assert len(told) < 6, "one suspicion a lane, not one a request"
@@ -76,7 +76,7 @@ def test_a_request_that_is_not_answered_at_once_is_told_to_node_again_and_again(
 def test_who_answers_is_not_suspected(tmp_path: Path) -> None:
     async def body(suspicion: Suspicion, lane: Lane, told: list[Message], heard: list[AnyMessage]) -> None:
         for _ in range(20):
-            assert await suspicion.request(lane, DescribeLog(), timeout_s=5) == Done()
+            assert await suspicion.request_with_hang_detection(lane, DescribeLog(), timeout_s=5) == Done()
             await asyncio.sleep(0.005)
         assert told == []
 

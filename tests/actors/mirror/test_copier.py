@@ -77,7 +77,11 @@ class Sides:
 
 
 async def reach(copier, end, state=mirrors.COPYING):
-    await until(lambda: {(row.state, row.end) for row in copier.status()} == {(state, end)}, WITHIN_S, copier.status)
+    await until(
+        lambda: {(row.state, row.end) for row in copier.partition_statuses()} == {(state, end)},
+        WITHIN_S,
+        copier.partition_statuses,
+    )
 
 
 def test_two_copiers_at_once_store_each_record_once(addresses, monkeypatch):
@@ -119,7 +123,7 @@ def test_a_deleted_topic_is_an_error_and_its_successor_a_stop(addresses):
             await reach(copier, 20)
             await sides.admin.delete_topic(TOPIC)
             await reach(copier, 20, mirrors.RETRYING)
-            assert "at the source: topic 't'" in copier.status()[0].error
+            assert "at the source: topic 't'" in copier.partition_statuses()[0].error
             await sides.admin.create_topic(TOPIC, partitions=1)
             await sides.write(3)
             await reach(copier, 20, mirrors.RECREATED)
@@ -139,9 +143,11 @@ def test_the_deletion_of_unread_records_stops_only_its_partition(addresses):
             async with sides.copying() as copier:
                 wanted = [(mirrors.COPYING, 20), (mirrors.DELETED, 10)]
                 await until(
-                    lambda: [(row.state, row.end) for row in copier.status()] == wanted, WITHIN_S, copier.status
+                    lambda: [(row.state, row.end) for row in copier.partition_statuses()] == wanted,
+                    WITHIN_S,
+                    copier.partition_statuses,
                 )
-                assert "offsets 10 to 14" in copier.status()[1].error
+                assert "offsets 10 to 14" in copier.partition_statuses()[1].error
 
     asyncio.run(main())
 
@@ -152,8 +158,12 @@ def test_the_limit_holds_and_all_partitions_share_it(addresses):
             await sides.write(400, bytes(1000))
             began = time.monotonic()
             async with sides.copying(bytes_per_s=40_000) as copier:
-                await until(lambda: min(row.end for row in copier.status()) >= 20, WITHIN_S, copier.status)
-                copied = sum(row.end for row in copier.status()) * 1000
+                await until(
+                    lambda: min(row.end for row in copier.partition_statuses()) >= 20,
+                    WITHIN_S,
+                    copier.partition_statuses,
+                )
+                copied = sum(row.end for row in copier.partition_statuses()) * 1000
                 assert copied <= 40_000 * (time.monotonic() - began) + 10_000 and copied < 2_000_000
                 copier.bytes_per_s = None
                 await reach(copier, 2000)

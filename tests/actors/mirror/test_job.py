@@ -27,8 +27,8 @@ def test_a_failure_ends_the_other_tasks_and_reaches_the_waiter_unless_that_is_ca
 
         job = Job(loop)
         waiter = loop.create_task(job.wait())
-        job.start(endless)
-        job.start(fail)
+        job.start_task(endless)
+        job.start_task(fail)
         with pytest.raises(asyncio.CancelledError if cancelled else OSError):
             await waiter
         assert cleaned and not job.tasks and not fatal

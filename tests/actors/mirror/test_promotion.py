@@ -17,15 +17,17 @@ def prepare(monkeypatch):
     """Checks a mirror whose source ends at offset 5. ``end`` and ``stable_end`` are the copy's."""
 
     async def run(end=5, stable_end=5, sync=None, within_s=60, runs=True):
-        mirror = AsyncMock(sync=Mock(run_round=AsyncMock(side_effect=sync), problems=[], notes=[], reading={}))
+        mirror = AsyncMock(
+            synchronizer=Mock(run_sync_round=AsyncMock(side_effect=sync), problems=[], notes=[], reading={})
+        )
         service = AsyncMock(get_running_mirror=lambda _: mirror, is_running=lambda _: runs)
         service.describe.return_value.partitions = [PartitionStatus(topic="t", partition=0, state=COPYING, end=5)]
 
         async def ends_of(cluster, places, _, stable):
-            return dict.fromkeys(places, 5 if cluster is mirror.source else stable_end if stable else end)
+            return dict.fromkeys(places, 5 if cluster is mirror.source_client else stable_end if stable else end)
 
         monkeypatch.setattr(promotion, "fetch_end_offsets", ends_of)
-        return await promotion.Orderly(service, "old", Deadline(within_s)).prepare()
+        return await promotion.Orderly(service, "old", Deadline(within_s)).prepare_promotion()
 
     monkeypatch.setattr(promotion, "QUIET_S", 0.0)
     monkeypatch.setattr(promotion.shares, "unselected_copy_notes", lambda *_: [])

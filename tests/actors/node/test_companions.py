@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from logeion.actors import messages as m
 from logeion.actors.node.machine.events import Said, Stop
-from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, partition_of
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket_name, partition_for_group
 
 from .host_world import GATEWAY, Host
 
@@ -274,9 +274,9 @@ TestStorm.settings = settings(max_examples=100, stateful_step_count=30, deadline
 
 def test_a_group_lies_where_kafka_puts_it() -> None:
     # By Java: Math.abs("…".hashCode()) % 50
-    assert [partition_of(group, 50) for group in ("", "g", "group", "polygenelubricants")] == [0, 3, 47, 0]
-    assert partition_of("anything", 1) == 0
-    assert len(coordinator_socket("x" * 30_000)) < 60
+    assert [partition_for_group(group, 50) for group in ("", "g", "group", "polygenelubricants")] == [0, 3, 47, 0]
+    assert partition_for_group("anything", 1) == 0
+    assert len(coordinator_socket_name("x" * 30_000)) < 60
 
 
 def want_queue(host: Host, group: str, topic: str = "jobs") -> None:

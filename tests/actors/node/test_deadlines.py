@@ -69,7 +69,7 @@ def test_a_round_of_pings_asks_its_owner_once_for_whom() -> None:
 
     now = 0.0
     pings = Pings(routine, actors.get, sent.append)
-    pings.start_rounds(now)
+    pings.start_periodic_pings(now)
     while len(sent) < 25:
         now = min(pings.deadlines)
         pings.on_timer(now)

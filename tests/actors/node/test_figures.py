@@ -5,7 +5,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from logeion.actors.messages import GroupPositions, LogEnds
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged, MetadataImage, PartitionChanged
-from logeion.actors.node.machine.figures import Figures, cluster_metrics, cluster_row, node_metrics
+from logeion.actors.node.machine.figures import Figures, build_cluster_summary, cluster_metrics, node_metrics
 from logeion.actors.node.monitor.offset_samples import offset_metrics
 from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.console.metrics import render_in_chunks
@@ -34,7 +34,7 @@ def test_what_is_wrong_is_named() -> None:
     image = world()
     image.apply(ConfigChanged(resource="topic", name="orders", key="min.insync.replicas", value="2"))
     image.apply(msgspec.structs.replace(in_sync(partition(ORDERS, 1, leader=2), 1, 2), replicas=[1, 2, 3], adding=[3]))
-    row = cluster_row(image, -1)
+    row = build_cluster_summary(image, -1)
     assert (row.healthy, row.controller, row.topics, row.partitions) == (False, None, 2, 4)
     assert [(partition.topic, partition.partition, partition.leader) for partition in row.offline] == [
         ("orders", 2, None)
@@ -51,12 +51,12 @@ def test_what_is_wrong_is_named() -> None:
 
 def test_a_whole_cluster_with_a_controller_is_healthy_and_a_fenced_node_is_not() -> None:
     image = whole()
-    assert cluster_row(image, 2).healthy
-    assert not cluster_row(image, -1).healthy
+    assert build_cluster_summary(image, 2).healthy
+    assert not build_cluster_summary(image, -1).healthy
     image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=False, shutting_down=True))
-    assert [node.state for node in cluster_row(image, 2).nodes] == ["running", "stopping"]
+    assert [node.state for node in build_cluster_summary(image, 2).nodes] == ["running", "stopping"]
     image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=True))
-    row = cluster_row(image, 1)
+    row = build_cluster_summary(image, 1)
     assert not row.healthy and [node.state for node in row.nodes] == ["running", "fenced"]
 
 

@@ -69,29 +69,31 @@ def test_data_of_another_broker_or_a_newer_release_is_refused(tmp_path: Path, te
 
 def test_a_deleted_partition_is_put_aside_and_removed(tmp_path: Path) -> None:
     partition(tmp_path, "orders-0", ONE)
-    aside = directories.rename_aside(tmp_path, "orders", ONE, 0)
+    aside = directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 0)
     assert aside is not None and aside.is_dir()
     assert not (tmp_path / "orders-0").exists()
     assert directories.list_pending_deletions(tmp_path) == [aside]
-    directories.remove(aside)
+    directories.delete_directory(aside)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_the_directory_of_a_new_topic_of_that_name_is_left_alone(tmp_path: Path) -> None:
     path = partition(tmp_path, "orders-0", TWO)
-    assert directories.rename_aside(tmp_path, "orders", ONE, 0) is None
-    assert directories.rename_aside(tmp_path, "orders", ONE, 1) is None
+    assert directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 0) is None
+    assert directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 1) is None
     assert path.is_dir()
 
 
 def test_records_of_an_unknown_topic_are_not_deleted_with_a_topic_of_that_name(tmp_path: Path) -> None:
     partition(tmp_path, "orders-0", TWO).joinpath("partition.metadata").write_bytes(b"damaged")
-    aside = directories.rename_aside(tmp_path, "orders", ONE, 0)
+    aside = directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 0)
     assert directories.list_set_aside_dirs(tmp_path) == {
         aside: directories.UNKNOWN_ID
     } and not directories.list_pending_deletions(tmp_path)
     (tmp_path / "orders-0").mkdir()
-    assert [directories.rename_aside(tmp_path, "orders", ONE, 0)] == directories.list_pending_deletions(tmp_path)
+    assert [directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 0)] == directories.list_pending_deletions(
+        tmp_path
+    )
 
 
 def test_the_directory_of_an_earlier_topic_lends_nothing_for_a_repair() -> None:
@@ -110,10 +112,10 @@ def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) ->
     partition(tmp_path, "__cluster_metadata-0", TWO)
     [found] = directories.list_partition_dirs(tmp_path)
     assert found == directories.Found(path, ONE, 7)
-    first = directories.rename_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
+    first = directories.rename_partition_dir_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
     assert first == tmp_path / f"a-b.{ONE}-7.stray"
     partition(tmp_path, "a-b-7", ONE)
-    second = directories.rename_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
+    second = directories.rename_partition_dir_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
     assert first != second and directories.list_set_aside_dirs(tmp_path) == {first: ONE, second: ONE}
     assert (first / f"{0:020d}.log").read_bytes() == b"x"
 
@@ -121,7 +123,7 @@ def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) ->
 def test_a_failed_directory_is_kept_under_another_name_and_the_next_replaces_it(tmp_path: Path) -> None:
     for content in (b"first", b"second"):
         partition(tmp_path, "orders-0", ONE).joinpath("note").write_bytes(content)
-        aside = directories.rename_aside(tmp_path, "orders", ONE, 0, directories.FAILED)
+        aside = directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 0, directories.FAILED)
         assert aside is not None and aside.name == f"{ONE}-0.failed"
         assert aside.joinpath("note").read_bytes() == content
     assert not directories.list_pending_deletions(tmp_path), "nothing of it is deleted at the next start"

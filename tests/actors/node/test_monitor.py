@@ -17,7 +17,7 @@ from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, TopicCreated
 from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
-from logeion.actors.node.monitor.measured import Totals, event_metrics, log_metrics
+from logeion.actors.node.monitor.measured import Totals, event_metrics, partition_log_metrics
 from logeion.actors.node.monitor.peers import Peers
 from logeion.console.metrics import render_in_chunks
 from logeion.console.shapes import Event
@@ -95,7 +95,7 @@ def test_a_gap_lasts_from_the_first_failure_until_the_actor_runs() -> None:
 def test_a_total_grows_over_a_missed_answer_and_a_restart() -> None:
     totals = Totals()
     answers = ({"worker/1": 5}, {}, {"worker/1": 6}, {"worker/1": 2})
-    assert [totals.add(answer, whole=bool(answer))["worker"] for answer in answers] == [5, 5, 6, 8]
+    assert [totals.accumulate_counters(answer, whole=bool(answer))["worker"] for answer in answers] == [5, 5, 6, 8]
 
 
 def test_only_a_transaction_that_is_idle_for_too_long_hangs() -> None:
@@ -103,7 +103,7 @@ def test_only_a_transaction_that_is_idle_for_too_long_hangs() -> None:
         m.LogEnds("t", number, 0, 9, 1, held, idle) for number, (held, idle) in enumerate([(0, 0), (2, 9), (2, 11)])
     ]
     assert "partitionswithlatetransactionscount 1\n" in "".join(
-        render_in_chunks(log_metrics({"t": "orders"}, logs, late_ms=10))
+        render_in_chunks(partition_log_metrics({"t": "orders"}, logs, late_ms=10))
     )
 
 

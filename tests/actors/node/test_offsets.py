@@ -17,7 +17,7 @@ from logeion.actors.node.monitor import offsets as module
 from logeion.actors.node.monitor.offsets import OffsetsGathering
 from logeion.actors.node.monitor.peers import Peers
 from logeion.actors.node.monitor.verdicts import Offsets
-from logeion.actors.rules.offsets_topic import index_socket
+from logeion.actors.rules.offsets_topic import group_index_socket_name
 from logeion.actors.runtime.system import System
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World
 from tests.harness import waiting_clock
@@ -51,13 +51,15 @@ def gathered(run_dir: Path, pages: dict[str | None, m.PositionsListed], *, parti
 
     async def run() -> Offsets:
         loop = asyncio.get_running_loop()
-        path = socket_path(run_dir, index_socket(INTERNAL, 0))
+        path = socket_path(run_dir, group_index_socket_name(INTERNAL, 0))
         listener = LaneListener(loop, path, on_lane)
         leader = await dial(loop, path)
         peers = Peers(System(loop), 1, run_dir, alone=True, image=lambda: World().image)
         gathering = OffsetsGathering(peers, {"worker/1.1": leader, "partition/orders-1": leader})
         try:
-            first, second = await asyncio.wait_for(asyncio.gather(gathering.gather(), gathering.gather()), 10)
+            first, second = await asyncio.wait_for(
+                asyncio.gather(gathering.gather_cluster_offsets(), gathering.gather_cluster_offsets()), 10
+            )
             assert first is second, "two that ask at once share the answer"
             return first
         finally:

@@ -53,7 +53,7 @@ class OwnSystem(System):
 
 
 class Leader(PartitionShell):
-    def fail(self, error: BaseException, *, starting: bool = False) -> Any:
+    def log_error_and_exit(self, error: BaseException, *, starting: bool = False) -> Any:
         assert isinstance(error, Ended), error
 
 
@@ -125,7 +125,7 @@ def test_the_first_message_opens_the_log_and_all_are_answered_in_order(tmp_path:
         first, *others = await asyncio.gather(*asked, lanes[1].request(m.Watch(epoch=3, offset=-1), timeout_s=60))
         assert isinstance(first, m.Appended)
         assert [answer.base_offset for answer in (first, *others[:-1])] == [0, 2, 4, 6]  # type: ignore[union-attr]
-        assert leader.serving is not None and leader.serving.log.epochs.latest == 3
+        assert leader.serving is not None and leader.serving.log.leader_epoch_cache.latest_epoch == 3
         await leader.stop()
 
     in_world(tmp_path, body)
@@ -135,7 +135,7 @@ async def fill_journal(leader: Leader, lane: Lane) -> None:
     """Append until only the journal has synced the last batch."""
     for _ in range(200):
         await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(b"x")], timeout_s=60)
-        if leader.serving.log.durability.stored_end < leader.serving.log.synced_end:
+        if leader.serving.log.durability.stored_end < leader.serving.log.synced_end_offset:
             return
     pytest.fail("the log does not join the journal")
 
@@ -170,8 +170,8 @@ def test_a_leader_moves_without_its_journal_and_the_next_one_opens_and_syncs_una
         leader.serving.close(clean=False)
         leader = await world.leader(moved=True)
         log = leader.serving.log
-        assert log.synced_end < log.high_watermark == log.end_offset
-        await until(lambda: log.synced_end == log.end_offset)
+        assert log.synced_end_offset < log.high_watermark == log.end_offset
+        await until(lambda: log.synced_end_offset == log.end_offset)
         await leader.stop()
 
     in_world(tmp_path, body)
@@ -243,7 +243,7 @@ def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop
         several = Openings(timed_loop, lambda: False)
         loop.call_soon(count)
         for _ in range(40):
-            several.open_soon(Mock(loop=loop, open_now=lambda: loop.call_soon(lambda: opened.append(turn[0]))))
+            several.open_soon(Mock(loop=loop, open_log_now=lambda: loop.call_soon(lambda: opened.append(turn[0]))))
         while len(opened) < 40:
             await asyncio.sleep(0)
         assert list(Counter(opened).values()) == turns

@@ -19,7 +19,7 @@ from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.loop.turns import new_loop
 from logeion.actors.runtime.system import System
-from logeion.log.cleaner.compaction import is_due
+from logeion.log.cleaner.compaction import is_compaction_due
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import Log
@@ -181,7 +181,7 @@ async def test_deleted_records_move_the_start_and_gateways_alone_are_told(tmp_pa
 @running
 async def test_a_new_configuration_counts_from_the_next_append_on(tmp_path: Path) -> None:
     async with serving(tmp_path) as (leader, lane, _ended):
-        leader.configure({"max.message.bytes": "100"})
+        leader.apply_topic_config({"max.message.bytes": "100"})
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"x" * 200)], timeout_s=60)
         assert refused.value.code == Code.MESSAGE_TOO_LARGE
@@ -197,7 +197,9 @@ UNSYNCED = {"cleanup_policy": "compact", "segment_bytes": "2000", "logeion_flush
 
 async def until_due(leader: LeaderService) -> None:
     """Compaction takes only synced segments, and a thread syncs them after the appends are answered."""
-    while leader.log.synced_end < leader.log.active_segment.base or not is_due(leader.log, time.time_ns() // 1_000_000):
+    while leader.log.synced_end_offset < leader.log.active_segment.base or not is_compaction_due(
+        leader.log, time.time_ns() // 1_000_000
+    ):
         await asyncio.sleep(0.001)
 
 
@@ -209,9 +211,9 @@ async def test_appends_are_answered_while_the_log_is_compacted(tmp_path: Path) -
         await until_due(leader)
         first = leader.log.segments[0].size
         leader.upkeep.compaction.pacer.turn_s = 0.0  # one step a turn of the loop
-        leader.upkeep.compaction.begin()
+        leader.upkeep.compaction.start_now()
         answered = 0
-        while leader.upkeep.compaction.busy:
+        while leader.upkeep.compaction.is_running:
             await lane.request(append(), [keyed((b"key", b"more"))], timeout_s=60)
             answered += 1
         assert answered > 5
@@ -228,9 +230,9 @@ async def test_a_leader_that_ends_while_it_compacts_leaves_a_log_that_opens_agai
             await lane.request(append(), [keyed((b"key", b"%d" % n))], timeout_s=60)
         await until_due(leader)
         leader.upkeep.compaction.pacer.turn_s = 0.0
-        leader.upkeep.compaction.begin()
+        leader.upkeep.compaction.start_now()
         await lane.request(append(), [keyed((b"key", b"last"))], timeout_s=60)
-        assert leader.upkeep.compaction.busy
+        assert leader.upkeep.compaction.is_running
     async with serving(tmp_path, epoch=2, cleanup_policy="compact", segment_bytes="2000") as (leader, lane, _ended):
         assert leader.log.was_clean and leader.log.end_offset == 101
         assert not list((tmp_path / "t-0").glob("*.cleaned"))
@@ -247,7 +249,7 @@ async def test_a_compaction_that_cannot_be_undone_ends_the_replica(tmp_path: Pat
                 raise OSError(errno.ENOSPC, "No space left on device")
 
         leader.log.store.files = Full()
-        leader.upkeep.compaction.begin()
+        leader.upkeep.compaction.start_now()
         while not ended:
             await asyncio.sleep(0.01)
         assert leader.log.fatal_error is not None
@@ -284,9 +286,9 @@ async def sync_without_descriptors(tmp_path: Path, call: str) -> None:
 @running
 async def test_a_fenced_log_ends_the_replica_even_if_a_full_disk_fenced_it(tmp_path: Path) -> None:
     async with serving(tmp_path) as (leader, lane, ended):
-        error = StorageError("the log is fenced", leader.log.store.path("x"))
+        error = StorageError("the log is fenced", leader.log.store.file_path("x"))
         error.__cause__ = OSError(errno.ENOSPC, "No space left on device")
-        leader.log.durability.fence_log(error)
+        leader.log.durability.mark_log_failed(error)
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"never")], timeout_s=60)
         assert refused.value.code == Code.KAFKA_STORAGE_ERROR

@@ -172,7 +172,7 @@ def test_committed_records_of_an_earlier_epoch_share_the_sync_of_the_first_appen
     machine.admit_batches(first)
     assert machine.on_written(first, [written], end, 0.0) == [Sync()]
     assert answers(machine.on_synced(end, 0.0)) == {"first": end - 10}
-    assert machine.sync_inherited() == []
+    assert machine.sync_inherited_records() == []
 
 
 def test_a_watch_is_answered_when_the_watermark_passes_its_offset() -> None:
@@ -200,12 +200,12 @@ def test_a_watch_of_another_epoch_is_refused() -> None:
 
 def test_deleting_records_stops_at_the_watermark() -> None:
     machine = leader(end=100, synced_end=100, high_watermark=100, log_start=20)
-    assert machine.trim_target(-1) == 100
-    assert machine.trim_target(50) == 50
-    assert machine.trim_target(10) == 20
+    assert machine.resolve_delete_records_offset(-1) == 100
+    assert machine.resolve_delete_records_offset(50) == 50
+    assert machine.resolve_delete_records_offset(10) == 20
     for offset in (101, -2):
         with pytest.raises(errors.OffsetOutOfRangeError):
-            machine.trim_target(offset)
+            machine.resolve_delete_records_offset(offset)
 
 
 @pytest.mark.parametrize("offset", [-1, 100])
@@ -213,26 +213,26 @@ def test_deleting_records_is_tried_again_until_a_new_leader_has_the_old_watermar
     machine = leader(end=100, synced_end=0, high_watermark=60)
     machine.start(0.0)
     with pytest.raises(errors.OffsetNotAvailableError):
-        machine.trim_target(offset)
-    assert machine.trim_target(60) == 60
+        machine.resolve_delete_records_offset(offset)
+    assert machine.resolve_delete_records_offset(60) == 60
     with pytest.raises(errors.OffsetOutOfRangeError):
-        machine.trim_target(101)
+        machine.resolve_delete_records_offset(101)
     machine.on_synced(100, 0.0)
-    assert machine.trim_target(offset) == 100
+    assert machine.resolve_delete_records_offset(offset) == 100
 
 
 def test_a_topic_that_starts_to_sync_syncs_what_it_has() -> None:
     machine = leader(durable=False)
     append(machine, 0.0, mail("a"))
-    assert machine.set_durable(True, 0.0) == [Sync()]
+    assert machine.set_flush_before_ack(True, 0.0) == [Sync()]
     assert machine.high_watermark == 10
 
 
 def test_a_writers_new_incarnation_is_told_the_end_and_the_old_one_is_refused() -> None:
     machine = leader(durable=False)
-    assert machine.open_writer("lane1", "o1", 7, "group", 1) == [Answer("o1", WriterOpened(end=0))]
+    assert machine.open_writer_session("lane1", "o1", 7, "group", 1) == [Answer("o1", WriterOpened(end=0))]
     assert answers(append(machine, 0.0, Mail("a", 7, ALL, 1.0, None, "group", 1))) == {"a": 0}
-    assert machine.open_writer("lane2", "o2", 7, "group", 2) == [Answer("o2", WriterOpened(end=10))]
+    assert machine.open_writer_session("lane2", "o2", 7, "group", 2) == [Answer("o2", WriterOpened(end=10))]
     late = Mail("late", 7, ALL, 1.0, None, "group", 1)
     other = Mail("other", 7, ALL, 1.0, None, "never opened", 1)
     assert answers(append(machine, 0.0, late, other, Mail("new", 7, ALL, 1.0, None, "group", 2))) == {
@@ -240,14 +240,16 @@ def test_a_writers_new_incarnation_is_told_the_end_and_the_old_one_is_refused() 
         "other": -errors.InvalidProducerEpochError.code,
         "new": 10,
     }
-    assert answers(machine.open_writer("lane3", "o3", 7, "group", 1)) == {"o3": -errors.InvalidProducerEpochError.code}
-    assert answers(machine.open_writer("lane4", "o4", 6, "group", 3)) == {"o4": -6}
+    assert answers(machine.open_writer_session("lane3", "o3", 7, "group", 1)) == {
+        "o3": -errors.InvalidProducerEpochError.code
+    }
+    assert answers(machine.open_writer_session("lane4", "o4", 6, "group", 3)) == {"o4": -6}
 
 
 @pytest.mark.parametrize("lacking", ["replicas", "disk space"])
 def test_no_batch_of_a_writer_passes_a_refused_one(lacking: str) -> None:
     machine, refused = leader(durable=False), -errors.NotEnoughReplicasError.code
-    machine.open_writer("lane", "o", 7, "group", 1)
+    machine.open_writer_session("lane", "o", 7, "group", 1)
     first, second, again = (Mail("a", 7, ALL, 1.0, None, "group", 1, attempt) for attempt in (1, 1, 2))
     if lacking == "replicas":
         machine.progress.min_isr = 2
@@ -257,13 +259,15 @@ def test_no_batch_of_a_writer_passes_a_refused_one(lacking: str) -> None:
         machine.on_written([first], [errors.KafkaStorageError("full")], 0, 0.0)
     assert answers(append(machine, 0.0, second)) == {"a": refused}
     assert answers(append(machine, 0.0, again)) == {"a": 0}
-    machine.open_writer("next", "o", 7, "group", 2)
+    machine.open_writer_session("next", "o", 7, "group", 2)
     assert answers(append(machine, 0.0, Mail("a", 7, ALL, 1.0, None, "group", 2, 1))) == {"a": 10}
 
 
 def come_and_go(machine, incarnations) -> None:
     for number in incarnations:
-        assert machine.open_writer(number, "o", 7, f"group-{number}", number) == [Answer("o", WriterOpened(end=0))]
+        assert machine.open_writer_session(number, "o", 7, f"group-{number}", number) == [
+            Answer("o", WriterOpened(end=0))
+        ]
         machine.on_lane_closed(number, 0.0)
 
 
@@ -275,11 +279,11 @@ def test_writers_that_have_ended_take_no_memory() -> None:
 
 def test_a_replaced_writer_stays_fenced_when_its_successor_is_forgotten() -> None:
     machine, fenced = leader(durable=False), -errors.InvalidProducerEpochError.code
-    machine.open_writer("steady", "o", 7, "steady", 0)
-    machine.open_writer("old", "o", 7, "group-2", 1)
+    machine.open_writer_session("steady", "o", 7, "steady", 0)
+    machine.open_writer_session("old", "o", 7, "group-2", 1)
     come_and_go(machine, range(2, 100))
-    assert answers(machine.open_writer("old", "o", 7, "group-2", 1)) == {"o": fenced}
-    assert machine.open_writer("new", "o", 7, "group-3", 100) == [Answer("o", WriterOpened(end=0))]
+    assert answers(machine.open_writer_session("old", "o", 7, "group-2", 1)) == {"o": fenced}
+    assert machine.open_writer_session("new", "o", 7, "group-3", 100) == [Answer("o", WriterOpened(end=0))]
     late, steady = Mail("late", 7, ALL, 1.0, None, "group-2", 1), Mail("steady", 7, ALL, 1.0, None, "steady", 0)
     assert answers(append(machine, 0.0, late, steady)) == {"late": fenced, "steady": 0}
 
@@ -287,4 +291,4 @@ def test_a_replaced_writer_stays_fenced_when_its_successor_is_forgotten() -> Non
 def test_a_writer_that_is_slow_to_start_is_not_refused_because_a_few_others_have_ended() -> None:
     machine = leader(durable=False)
     come_and_go(machine, range(2, 12))
-    assert machine.open_writer("slow", "o", 7, "slow", 1) == [Answer("o", WriterOpened(end=0))]
+    assert machine.open_writer_session("slow", "o", 7, "slow", 1) == [Answer("o", WriterOpened(end=0))]

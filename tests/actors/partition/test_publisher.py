@@ -17,7 +17,7 @@ from logeion.actors.partition.publisher import NOTICES, Publisher
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import NodeSection
 from logeion.actors.storage.bell import BellReader, partition_slot
-from logeion.actors.storage.leader_state import StateReader, decode
+from logeion.actors.storage.leader_state import StateReader, decode_state
 from logeion.log.disk.files import Files
 from logeion.log.formats.names import LEADER_STATE
 from tests.harness.fetch_fakes import open_below, state
@@ -68,13 +68,13 @@ class World:
         reader = StateReader()
         reader.open(Files(), str(self.folder))
         try:
-            return reader.read().high_watermark, reader.deferred
+            return reader.read().high_watermark, reader.is_marked_outdated
         finally:
             reader.close()
 
     def rings_for(self, end: int) -> bool:
         self.rung()
-        self.publisher.publish(state(end))
+        self.publisher.publish_log_state(state(end))
         return self.rung()
 
 
@@ -90,7 +90,7 @@ def world(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[World]:
 def test_without_a_watcher_only_the_file_is_written(world: World, tmp_path: Path) -> None:
     lanes = [world.meet(), world.meet()]
     assert not world.rings_for(1) and not any(lane.told for lane in lanes)
-    assert decode((tmp_path / LEADER_STATE).read_bytes()) == state(1)
+    assert decode_state((tmp_path / LEADER_STATE).read_bytes()) == state(1)
 
 
 def test_the_only_gateway_needs_no_bell_whatever_followers_there_are(world: World) -> None:
@@ -117,7 +117,7 @@ def test_the_bell_rings_as_long_as_another_lane_can_carry_answers(world: World, 
 def test_a_watch_ends_at_its_limit_of_notices(world: World) -> None:
     gateway = world.watcher()
     for end in range(1, NOTICES + 3):
-        world.publisher.publish(state(end))
+        world.publisher.publish_log_state(state(end))
     assert gateway.told == [*map(state, range(1, NOTICES + 1)), WatchEnded()]
     assert not world.rings_for(NOTICES + 3)
 
@@ -152,7 +152,7 @@ def test_a_leader_rings_although_its_process_has_no_descriptor_to_spare(world: W
 
     with mock.patch.object(world.files, "open", scarce):
         assert world.rings_for(1) and world.rings_for(2)
-    assert decode((tmp_path / LEADER_STATE).read_bytes()) == state(2)
+    assert decode_state((tmp_path / LEADER_STATE).read_bytes()) == state(2)
 
 
 @TWO_GATEWAYS
@@ -170,7 +170,7 @@ def test_a_busy_leader_with_one_lane_marks_its_file_once_and_goes_on_with_its_no
     gateway = world.watcher()
     world.meet("replica", 2)
     for end in (1, 2, 3):
-        world.publisher.publish(state(end), busy=True)
+        world.publisher.publish_log_state(state(end), busy=True)
         assert world.file() == (1, True) and not world.publisher.can_skip_publish
     assert gateway.told == [state(1), state(2), state(3)] and not world.rung()
     world.publisher.write_deferred_state(state(3))
@@ -186,7 +186,7 @@ def test_no_file_is_deferred_unless_the_only_gateway_has_the_only_lane(world: Wo
     for lane in lanes:
         world.meet(*lane)
     for end in (1, 2):
-        world.publisher.publish(state(end), busy=True)
+        world.publisher.publish_log_state(state(end), busy=True)
         assert world.file() == (end, False)
 
 
@@ -197,7 +197,7 @@ def test_the_bell_rings_for_the_first_missed_state_also_after_the_file_has_caugh
     """The gateway finds in the file the state that it has, and so goes on trusting its watch."""
     gateway = world.watcher()
     for end in range(1, NOTICES + 1):
-        world.publisher.publish(state(end), busy=True)
+        world.publisher.publish_log_state(state(end), busy=True)
     if lane_closes:
         world.publisher.on_lane_closed(gateway)
     world.meet(node=2)
@@ -207,7 +207,7 @@ def test_the_bell_rings_for_the_first_missed_state_also_after_the_file_has_caugh
 
 def test_the_gateway_is_told_if_the_deferred_file_cannot_be_written(world: World, tmp_path: Path) -> None:
     gateway = world.meet()
-    world.publisher.publish(state(1), busy=True)
+    world.publisher.publish_log_state(state(1), busy=True)
     assert world.publisher.can_skip_publish
     with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
         world.publisher.write_deferred_state(state(2))

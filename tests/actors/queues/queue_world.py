@@ -35,7 +35,7 @@ def replayed(log: list[tuple[records.QueueKey, records.Value]], end: int = 0) ->
     for key, value in log:
         record = records.encode(key, value)
         assert record.key is not None
-        ledger.apply(*records.decode(record.key, record.value))
+        ledger.apply_record(*records.decode(record.key, record.value))
     return ledger
 
 
@@ -48,7 +48,7 @@ class World:
         self.epoch = 0
         self.ledger = Ledger(0)
         self.machine = QueueMachine(m.QueueProgress(0), QueueSettings(**settings), self.now)
-        self.log = self.ledger.open_writer("lane", hello(), m.OpenProgress(group="g")).records
+        self.log = self.ledger.open_writer_session("lane", hello(), m.OpenProgress(group="g")).records
         self.store(whole=True)
         self.append(*sizes)
 
@@ -70,12 +70,12 @@ class World:
         self, member: str = "a", most: int = 500, *, exact: bool = False, max_bytes: int = 1 << 20, lane: str = "one"
     ) -> list[tuple[int, int, int]]:
         wish = m.Acquire(member=member, max_records=most, max_bytes=max_bytes, exact=exact)
-        ranges, self.spans = self.machine.acquire(wish, lane, self.batch_at, self.now)
+        ranges, self.spans = self.machine.acquire_records(wish, lane, self.batch_at, self.now)
         return ranges
 
     def ack(self, *ranges: tuple[int, ...], member: str = "a", renews: bool = False) -> None:
         typed = [(first, last, bytes(types)) for first, last, *types in ranges]
-        self.machine.acknowledge(m.Acknowledge(member=member, ranges=typed, renews=renews), self.now)
+        self.machine.apply_acknowledgements(m.Acknowledge(member=member, ranges=typed, renews=renews), self.now)
 
     def wait(self, ms: int) -> None:
         self.now += ms
@@ -89,7 +89,7 @@ class World:
         """Store the changes. Then the Queue and its store end, and new ones go on from the log."""
         self.store()
         self.ledger, self.epoch = replayed(self.log), self.epoch + 1
-        step = self.ledger.open_writer("lane", hello(self.epoch), m.OpenProgress(group="g"))
+        step = self.ledger.open_writer_session("lane", hello(self.epoch), m.OpenProgress(group="g"))
         self.log += step.records
         opened = step.answer
         assert opened.progress is not None

@@ -19,7 +19,7 @@ from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.log.reading.view import LogView
 from logeion.wire.batch import read_header
-from logeion.wire.markers import build_marker
+from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.records import Record, build_batch, read_records
 from tests.log.world import NOW, append, compact, open_log
 
@@ -41,7 +41,9 @@ class Partition:
         log = self.log
         end = log.sync()
         log.advance_high_watermark(end)
-        stable = (log.last_stable_offset, *log.watermark.stable_position()) if log.last_stable_offset < end else ()
+        stable = (
+            (log.last_stable_offset, *log.watermark.last_stable_file_position()) if log.last_stable_offset < end else ()
+        )
         places = dict(zip(("segment", "position"), log.watermark.file_position(), strict=True))
         places |= dict(zip(("unstable_from", "stable_segment", "stable_position"), stable, strict=False))
         return m.Advanced(
@@ -50,7 +52,7 @@ class Partition:
             log_start=0,
             high_watermark=end,
             end=end,
-            last_abort=log.aborts.last_offset,
+            last_abort=log.aborted_transactions.last_offset,
             **places,
         )
 
@@ -61,17 +63,17 @@ class Partition:
             self.end(producer, commit)
 
     def end(self, producer: int, commit: bool) -> None:
-        self._put(build_marker(producer, 0, commit=commit, coordinator_epoch=0, timestamp=NOW))
+        self._put(build_txn_marker_batch(producer, 0, commit=commit, coordinator_epoch=0, timestamp=NOW))
 
     def _put(self, batch: bytes) -> None:
         self.log.append(batch, read_header(batch), epoch=1, now_ms=NOW)
 
     def fetch(self, *, read_committed: bool = False) -> list[tuple[int, int, int]]:
         self.batches.update_log_state(self.state())
-        self.batches.refresh(read_committed=read_committed)
+        self.batches.refresh_log_state(read_committed=read_committed)
         self.batches.begin_acquisition(self.machine.end)
         wish = m.Acquire(member="a", max_records=500, max_bytes=1 << 20)
-        ranges, spans = self.machine.acquire(wish, "lane", self.batches.batch_at, 0)
+        ranges, spans = self.machine.acquire_records(wish, "lane", self.batches.batch_at, 0)
         self.spans = merge_adjacent_spans(spans, wish.max_bytes)
         return ranges
 
@@ -113,7 +115,7 @@ def test_read_committed_leaves_out_aborted_and_open_transactions(
 
 
 def test_a_span_is_outdated_after_a_compaction_and_the_next_fetch_skips_the_holes(partition: Partition) -> None:
-    partition.log.configure(replace(partition.log.config, compact=True))
+    partition.log.update_config(replace(partition.log.config, compact=True))
     for key in b"abbcbb":
         append(partition.log, b"job", key=bytes([key]))
     ranges = partition.fetch()
@@ -121,7 +123,7 @@ def test_a_span_is_outdated_after_a_compaction_and_the_next_fetch_skips_the_hole
     partition.state()
     compact(partition.log, NOW)
     assert partition.sent() is None
-    partition.machine.return_unsent("a", ranges)
+    partition.machine.return_unsent_records("a", ranges)
     partition.batches.clear_header_cache()
     assert partition.fetch() == [(0, 0, 1), (3, 3, 1), (5, 5, 1)]
     assert partition.sent() == [0, 3, 5] and not partition.machine.ready.all
@@ -132,7 +134,7 @@ def test_a_page_keeps_its_file_open_so_that_no_later_file_gets_its_identity(part
     partition.fetch()
     (_, file), *_ = partition.batches._pages
     partition.batches._view.close()
-    assert file is not None and Files().identity(file.fd) == partition.spans[0].identity
+    assert file is not None and Files().device_and_inode(file.fd) == partition.spans[0].identity
     partition.batches.clear_header_cache()
     assert file.fd == -1
 
@@ -150,11 +152,11 @@ def test_a_lost_segment_is_reported_and_its_records_are_not_taken_for_compacted(
 
 def test_a_cold_page_is_read_by_a_thread_and_then_used(partition: Partition, monkeypatch: pytest.MonkeyPatch) -> None:
     append(partition.log, b"job")
-    monkeypatch.setattr(Files, "is_cached", lambda *_: False)
+    monkeypatch.setattr(Files, "is_in_page_cache", lambda *_: False)
     assert partition.fetch() == [] and partition.batches.loading
     partition.system.loop.run_until_complete(partition.loaded.wait())
     assert partition.fetch() == [(0, 0, 1)]
-    assert read_header(partition.system.loop.run_until_complete(partition.batches.read(0))).count == 1
+    assert read_header(partition.system.loop.run_until_complete(partition.batches.read_batch_bytes(0))).count == 1
 
 
 def test_spans_are_joined_within_one_file_and_within_the_limit_of_bytes() -> None:

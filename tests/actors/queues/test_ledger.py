@@ -20,35 +20,37 @@ OPEN = m.OpenProgress(group="g")
 def begun(end: int = 5) -> tuple[Ledger, int, list]:
     """A ledger that the lane "old" writes to in leader epoch 3, its state epoch, and its records."""
     ledger = Ledger(0)
-    opened = ledger.open_writer("old", hello(3), OPEN)
+    opened = ledger.open_writer_session("old", hello(3), OPEN)
     stored = ledger.store_progress("old", 1, m.StoreProgress(progress=m.QueueProgress(end), whole=True))
     return ledger, opened.answer.state_epoch, opened.records + stored.records
 
 
 def test_a_newer_queue_fences_the_older_one_also_at_the_next_store() -> None:
     ledger, state_epoch, log = begun()
-    step = ledger.open_writer("new", hello(4), OPEN)
+    step = ledger.open_writer_session("new", hello(4), OPEN)
     assert (step.answer.progress, step.dismissed) == (m.QueueProgress(5), ["old"])
     with pytest.raises(errors.FencedLeaderEpochError):
         ledger.store_progress("old", 1, m.StoreProgress(progress=m.QueueProgress(9)))
     with pytest.raises(errors.FencedLeaderEpochError):
-        replayed(log + step.records).open_writer("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
+        replayed(log + step.records).open_writer_session(
+            "old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch)
+        )
 
 
 def test_the_late_request_of_an_earlier_incarnation_is_refused() -> None:
     ledger, *_ = begun()
-    ledger.open_writer("new", hello(3, incarnation=2), OPEN)
+    ledger.open_writer_session("new", hello(3, incarnation=2), OPEN)
     with pytest.raises(errors.FencedLeaderEpochError):
-        ledger.open_writer("late", hello(3, incarnation=1), OPEN)
+        ledger.open_writer_session("late", hello(3, incarnation=1), OPEN)
 
 
 def test_each_queue_on_another_node_waits_for_the_lease_until_one_has_written() -> None:
     ledger, *_ = begun()
-    assert not ledger.open_writer("same", hello(4), OPEN).answer.moved
-    assert ledger.open_writer("first", hello(5, node=2), OPEN).answer.moved
-    assert ledger.open_writer("second", hello(5, node=2, incarnation=2), OPEN).answer.moved
+    assert not ledger.open_writer_session("same", hello(4), OPEN).answer.moved
+    assert ledger.open_writer_session("first", hello(5, node=2), OPEN).answer.moved
+    assert ledger.open_writer_session("second", hello(5, node=2, incarnation=2), OPEN).answer.moved
     ledger.store_progress("second", 2, m.StoreProgress(progress=m.QueueProgress(5), whole=True))
-    assert not ledger.open_writer("third", hello(5, node=2, incarnation=3), OPEN).answer.moved
+    assert not ledger.open_writer_session("third", hello(5, node=2, incarnation=3), OPEN).answer.moved
 
 
 @pytest.mark.parametrize("deleted", [False, True])
@@ -60,10 +62,10 @@ def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
         step = ledger.reset_progress(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.QueueProgress(2))]))
     assert step.leased and step.dismissed == ["old"]
     ledger = replayed(log + step.records)
-    opened = ledger.open_writer("new", hello(3, incarnation=2), OPEN).answer
+    opened = ledger.open_writer_session("new", hello(3, incarnation=2), OPEN).answer
     assert (opened.progress, opened.written_in) == (None if deleted else m.QueueProgress(2), -1)
     with pytest.raises(errors.FencedStateEpochError):
-        ledger.open_writer("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
+        ledger.open_writer_session("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
 
 
 @pytest.mark.parametrize(
@@ -99,7 +101,7 @@ def test_a_deletion_takes_only_its_group_and_its_topics() -> None:
 
 def test_a_topic_counts_as_deleted_only_in_an_image_that_is_new_enough() -> None:
     ledger = Ledger(0)
-    log = ledger.open_writer("lane", hello(), m.OpenProgress(group="g", applied=40)).records
+    log = ledger.open_writer_session("lane", hello(), m.OpenProgress(group="g", applied=40)).records
     ledger.forget_deleted_topics((), 39)
     ledger.forget_deleted_topics((TOPIC,), 40)
     assert KEY in ledger.accounts
@@ -111,7 +113,7 @@ def test_the_number_of_keys_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledgers, "KEYS_MAX", 1)
     ledger, *_ = begun()
     with pytest.raises(errors.GroupMaxSizeReachedError, match="delete queues"):
-        ledger.open_writer("other", hello(), m.OpenProgress(group="h"))
+        ledger.open_writer_session("other", hello(), m.OpenProgress(group="h"))
     ledger.reset_progress(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.QueueProgress(1))]))
 
 
@@ -125,7 +127,7 @@ def test_the_log_may_be_cut_anywhere_below_a_new_snapshot() -> None:
             snapshot_at = len(world.log)
             world.log += world.ledger.rewrite_snapshots([KEY]).records
     for start in range(snapshot_at + 1):
-        assert replayed(world.log[start:]).accounts[KEY].snapshot() == world.ledger.accounts[KEY].snapshot()
+        assert replayed(world.log[start:]).accounts[KEY].to_snapshot() == world.ledger.accounts[KEY].to_snapshot()
 
 
 def test_the_lag_is_the_sum_of_the_waiting_locked_delayed_and_archiving_records() -> None:
@@ -155,12 +157,12 @@ def test_jobs_that_were_deleted_undone_count_once_before_and_after_a_queue_has_s
     world.store()
     for log, locks in (None, 2), ((25, 30), None):
         assert world.ledger.accounts[KEY].describe_queue(KEY, log, locks, world.now).deleted == -1
-    assert count_deleted() == world.machine.trim(25) == 3 + 15
+    assert count_deleted() == world.machine.advance_log_start(25) == 3 + 15
     world.store()
-    assert (count_deleted(), world.machine.trim(25)) == (18, 0)
+    assert (count_deleted(), world.machine.advance_log_start(25)) == (18, 0)
     world.ack((8, 9, ACCEPT, RELEASE))
     world.change_leaders()
-    assert (count_deleted(), world.machine.trim(25)) == (19, 1)
+    assert (count_deleted(), world.machine.advance_log_start(25)) == (19, 1)
     world.change_leaders()
     assert count_deleted() == 19
 

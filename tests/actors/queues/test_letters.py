@@ -28,7 +28,7 @@ def test_a_letter_has_the_records_key_value_and_headers_and_then_kafkas_headers(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]
 ) -> None:
     batch = Letters("mäil", "orders", 3, 1 << 20)
-    assert batch.add(7, REJECTED, raw(Record(offset=7, key=key, value=value, headers=headers)))
+    assert batch.try_add_dead_letter(7, REJECTED, raw(Record(offset=7, key=key, value=value, headers=headers)))
     (letter,) = read_records(batch.build_batch(5), max_bytes=1 << 20)
     assert (letter.key, letter.value, letter.timestamp) == (key, value, 5)
     assert letter.headers == [
@@ -46,7 +46,7 @@ def test_no_batch_is_larger_than_its_topic_allows_and_a_letter_says_why_it_has_n
     copied = 0
     for size in range(700, 1_000, 7):
         batch = Letters("g", "t", 0, 1_000)
-        while batch.add(batch.count, REJECTED, raw(Record(value=bytes(size)))):
+        while batch.try_add_dead_letter(batch.count, REJECTED, raw(Record(value=bytes(size)))):
             pass
         data = batch.build_batch(0)
         letter = read_records(data, max_bytes=1 << 20)[0]

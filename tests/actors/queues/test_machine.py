@@ -6,7 +6,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.queues import machine
-from logeion.actors.rules.queue_settings import QueueSettings, duration_ms
+from logeion.actors.rules.queue_settings import QueueSettings, parse_reset_duration_ms
 from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
 
 from .queue_world import ACCEPT, GAP, RECORD_BYTES, REJECT, RELEASE, RENEW, World
@@ -18,7 +18,7 @@ def test_whole_batches_are_acquired_unless_the_limit_is_exact() -> None:
     assert world.fetch("b", 3, exact=True) == [(10, 12, 1)]
     assert [span.first_offset for span in world.spans] == [10]
     assert world.fetch("c", 8) == [(13, 29, 1)]
-    assert not world.machine.has_records(world.end)
+    assert not world.machine.has_acquirable_records(world.end)
 
 
 def test_the_first_batch_may_be_larger_than_the_limit_of_bytes() -> None:
@@ -97,9 +97,9 @@ def test_a_closed_session_releases_only_what_it_has_acquired_on_its_lane() -> No
 def test_an_attempt_that_was_never_sent_does_not_count() -> None:
     world = World(4)
     ranges = world.fetch("a")
-    world.machine.return_unsent("b", ranges)
+    world.machine.return_unsent_records("b", ranges)
     assert world.fetch("b") == []
-    world.machine.return_unsent("a", ranges)
+    world.machine.return_unsent_records("a", ranges)
     assert world.fetch("b") == [(0, 3, 1)]
 
 
@@ -107,7 +107,7 @@ def test_an_unstarted_job_has_used_no_attempt_and_waits_for_no_delay() -> None:
     world = World(3, delivery_limit=1, retry_delay_ms=60_000)
     assert world.fetch("a") == [(0, 2, 1)]
     ranges = [(0, 0, bytes([ACCEPT])), (1, 2, bytes([RELEASE]))]
-    world.machine.acknowledge(m.Acknowledge(member="a", ranges=ranges, unstarted={0, 1}), 0)
+    world.machine.apply_acknowledgements(m.Acknowledge(member="a", ranges=ranges, unstarted={0, 1}), 0)
     world.store()
     assert world.fetch("b") == [(1, 2, 1)] and world.machine.dead == 0
 
@@ -126,7 +126,7 @@ def test_by_default_one_open_record_stops_the_partition_as_in_kafka() -> None:
     world = World(*[50] * 6, locks_max=100)
     assert world.fetch(most=100) == [(0, 99, 1)]
     world.ack((1, 99, ACCEPT))
-    assert world.fetch() == [] and not world.machine.has_records(world.end)
+    assert world.fetch() == [] and not world.machine.has_acquirable_records(world.end)
     world.ack((0, 0, ACCEPT))
     assert world.fetch(most=50) == [(100, 149, 1)]
 
@@ -206,10 +206,10 @@ def test_retention_takes_waiting_records_and_leaves_locked_ones_to_their_workers
     world = World(*[50] * 6, locks_max=100)
     world.fetch(most=100)
     world.ack((0, 49, RELEASE))
-    world.machine.trim(220)
+    world.machine.advance_log_start(220)
     assert world.fetch("b") == [(220, 299, 1)]
     world.ack((50, 59, ACCEPT), (60, 99, RELEASE))
-    world.machine.trim(220)
+    world.machine.advance_log_start(220)
     assert world.machine.start_offset == 220
 
 
@@ -240,7 +240,7 @@ def test_a_new_leader_delivers_the_holes_between_stored_ranges_again() -> None:
 
 def test_one_acquisition_is_short_whatever_the_log_holds() -> None:
     world = World(*[-1] * 1_500, 1_000_000)
-    assert world.fetch() == [] and world.machine.has_records(world.end)
+    assert world.fetch() == [] and world.machine.has_acquirable_records(world.end)
     assert world.fetch() == [(1_500, 1_500 + machine.BATCH_OFFSETS_MAX - 1, 1)]
     assert world.machine.pop_changes(whole=False).ranges == [m.StoredRange(0, 1_499, m.FINISHED)]
 
@@ -248,5 +248,7 @@ def test_one_acquisition_is_short_whatever_the_log_holds() -> None:
 def test_settings_are_read_by_kafkas_names() -> None:
     configs = {"share.record.lock.duration.ms": " 43200000", "share.overtake.enable": "TRUE", "other": "x"}
     assert QueueSettings.from_configs(configs) == QueueSettings(lock_ms=43_200_000, overtake=True)
-    assert duration_ms("by_duration:P1DT2H3M4.5S") == 93_784_500
-    assert [duration_ms(f"by_duration:{text}") for text in ("", "P", "PT", "-PT1H", "PT1H ", "P1Y")] == [None] * 6
+    assert parse_reset_duration_ms("by_duration:P1DT2H3M4.5S") == 93_784_500
+    assert [parse_reset_duration_ms(f"by_duration:{text}") for text in ("", "P", "PT", "-PT1H", "PT1H ", "P1Y")] == [
+        None
+    ] * 6

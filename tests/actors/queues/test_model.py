@@ -57,8 +57,11 @@ class Model:
 
     def fetch(self) -> None:
         world, member, most = self.world, self.chance.choice(MEMBERS), self.chance.choice((1, 3, 50))
-        world.machine.trim(self.log_start)
-        promised, before = world.machine.has_records(world.end), (world.machine.end, world.machine.ready.size)
+        world.machine.advance_log_start(self.log_start)
+        promised, before = (
+            world.machine.has_acquirable_records(world.end),
+            (world.machine.end, world.machine.ready.size),
+        )
         ranges = world.fetch(member, most, exact=(exact := self.chance.random() < 0.5))
         assert promised == (before != (world.machine.end, world.machine.ready.size)), "a fetch sleeps or spins"
         assert not exact or sum(last - first + 1 for first, last, _ in ranges) <= most

@@ -25,7 +25,7 @@ WHY = Reason("KeyError", "the card 4111")
 def fail(world: World, first: int, last: int, kind: int) -> None:
     message = m.Acknowledge(member="a", ranges=[(first, last, bytes([kind]))], reasons={first: WHY})
     assert "4111" not in summarize_message(message)
-    world.machine.acknowledge(message, world.now)
+    world.machine.apply_acknowledgements(message, world.now)
 
 
 @settings(max_examples=50)
@@ -57,7 +57,7 @@ def test_a_reason_lasts_until_its_record_is_finished_and_is_never_stored(copies:
     assert kept == {1: failure, 2: failure}
     world.store()
     assert "4111" not in repr(world.log)
-    world.machine.trim(2**60)
+    world.machine.advance_log_start(2**60)
     assert kept == {1: failure}
     world.machine.on_archived(1, 1)
     assert kept == {}
@@ -78,7 +78,9 @@ def test_the_reasons_are_limited_and_retries_leave_room_for_dead_jobs() -> None:
 )
 def test_the_text_goes_only_with_the_copy_and_never_takes_its_room(size: int, found: tuple[bool, ...]) -> None:
     batch = Letters("g", "t", 0, 1_000)
-    batch.add(0, REJECTED, raw(Record(value=bytes(size))) if size else None, "" if size else GONE, Failure(WHY, 1))
+    batch.try_add_dead_letter(
+        0, REJECTED, raw(Record(value=bytes(size))) if size else None, "" if size else GONE, Failure(WHY, 1)
+    )
     data = batch.build_batch(0)
     (letter,) = read_records(data, max_bytes=1_000)
     assert (letter.value is not None, b"KeyError" in data, b"4111" in data) == found

@@ -20,8 +20,8 @@ from logeion.actors.registry.jobs import Decode
 from logeion.actors.registry.records import SCHEMA, Content, Key
 from logeion.actors.registry.store import Store
 from logeion.actors.registry.validation import FindNames
-from logeion.client.codecs import SchemaDefinition, schema_codec
-from logeion.schemas import parse
+from logeion.client.codecs import SchemaDefinition, create_schema_codec
+from logeion.schemas import parse_schema
 from logeion.schemas.framing import encode_schema_prefix, parse_wire_format
 from logeion.testing import Registry
 from tests.actors.registry.test_rest import rest, subject  # noqa: F401
@@ -62,7 +62,7 @@ def declared(answer: Any) -> list[str]:
 
 def served(rest: Rest, answer: Any) -> Any:
     """The schema as our readers get it."""
-    return parse("PROTOBUF", rest.get(f"/schemas/ids/{answer['id']}?format=serialized")["schema"], stored=True)
+    return parse_schema("PROTOBUF", rest.get(f"/schemas/ids/{answer['id']}?format=serialized")["schema"], stored=True)
 
 
 def imported(rest: Rest, subject: str, text: str) -> Any:
@@ -74,7 +74,7 @@ def imported(rest: Rest, subject: str, text: str) -> Any:
 
 
 def read_as_off(schema: Any, framed: bytes) -> Any:
-    codec = schema_codec(type(schema._new_message(schema.message_indexes_of("Lamp.Off"))), "protobuf")
+    codec = create_schema_codec(type(schema._new_message(schema.message_indexes_of("Lamp.Off"))), "protobuf")
     return codec.build_decoder(SchemaDefinition("PROTOBUF", schema.serialized_text()))(framed)
 
 
@@ -102,7 +102,7 @@ def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str
     old, path = imported(rest, subject, EARLIER), f"/subjects/{subject}"
     ours = served(rest, old)
     assert [ours.record_name((0, at)) for at in range(3)] == ["Lamp.On", "Lamp.On", "Lamp.Off"]
-    ours.check(b"\x0a\1x", (0, 1))
+    ours.validate_payload(b"\x0a\1x", (0, 1))
     assert read_as_off(ours, b"\4\0\2\x0a\1x").why == read_as_off(ours, b"\4\0\4\x0a\1x").why == "x"
     assert rest.ok("POST", f"{path}/versions", protobuf(FILE)) == old
     assert rest.ok("POST", path, protobuf(ours.serialized_text())) == old
@@ -117,9 +117,9 @@ def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str
 def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subject: str) -> None:
     ours = served(rest, old := imported(rest, subject, FILE))
     assert [ours.record_name((0, at)) for at in range(3)] == ["Lamp.On", "Lamp.Off", "Lamp.Off"]
-    codec = schema_codec(type(ours._new_message((0, 0))), "protobuf")
+    codec = create_schema_codec(type(ours._new_message((0, 0))), "protobuf")
     source = SchemaDefinition("PROTOBUF", ours.serialized_text())
-    assert ours.message_indexes_of("Lamp.On") == codec.build_rewriter(source).indexes == (0, 0)
+    assert ours.message_indexes_of("Lamp.On") == codec.build_payload_converter(source).indexes == (0, 0)
     assert codec.build_decoder(source)(b"\4\0\2\x08\7").watts == 7  # as Python has written it
     assert rest.ok("POST", f"/subjects/{subject}", protobuf(codec.source.text)) == old
     assert "register it once" in rest.ask("POST", f"/subjects/{subject}", protobuf(JAVAS)).body["message"]
@@ -134,7 +134,7 @@ def test_a_producer_of_an_older_version_adds_no_copy_of_it(rest: Rest, subject: 
 
 @pytest.mark.parametrize("text", [FILE, EARLIER], ids=["of another registry", "of an earlier release"])
 def test_an_ambiguous_path_is_read_rightly_or_with_a_warning(text: str, caplog: pytest.LogCaptureFixture) -> None:
-    schema = parse("PROTOBUF", text, stored=True)
+    schema = parse_schema("PROTOBUF", text, stored=True)
     assert [schema.decode(payload, (0, 1)) for payload in (b"\x08\7", b"\x0a\1x")] == [{"watts": 7}, {"why": "x"}]
     assert not caplog.messages
     assert schema.decode(b"", (0, 1)) == schema.decode(b"", (0, 1))
@@ -159,7 +159,9 @@ def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: 
 
 def test_protoc_takes_the_printed_text_and_its_class_finds_the_version(rest: Rest, subject: str) -> None:
     first = rest.register(subject, FILE, schemaType="PROTOBUF")
-    codec = schema_codec(message_class("Lamp.Off", {"lamp.proto": first["schema"].partition(";")[2]}), "protobuf")
+    codec = create_schema_codec(
+        message_class("Lamp.Off", {"lamp.proto": first["schema"].partition(";")[2]}), "protobuf"
+    )
     assert codec.indexes == served(rest, first).message_indexes_of("Lamp.Off") == (0, 2)
     for text in (first["schema"] + " ", codec.source.text):
         for query in ("", "?normalize=true"):
@@ -176,15 +178,15 @@ def test_protoc_takes_the_printed_text_and_its_class_finds_the_version(rest: Res
     ],
 )
 def test_the_printed_text_keeps_all_positions(body: str) -> None:
-    first = parse("PROTOBUF", f'syntax = "proto2"; message M {{ {body} }}')
-    again = parse("PROTOBUF", first.text, stored=True)
+    first = parse_schema("PROTOBUF", f'syntax = "proto2"; message M {{ {body} }}')
+    again = parse_schema("PROTOBUF", first.text, stored=True)
     assert (again.text, again.serialized_text()) == (first.text, first.serialized_text())
 
 
 def test_a_map_with_features_can_be_written_out() -> None:
     field = "map<string, string> tags = 1 [features.utf8_validation = NONE]; message TagsEntry_Placeholder {}"
-    text = parse("PROTOBUF", f'edition = "2023"; message Lamp {{ {field} {NESTED} }}').text
-    assert "utf8_validation" in text and parse("PROTOBUF", text, stored=True).text == text
+    text = parse_schema("PROTOBUF", f'edition = "2023"; message Lamp {{ {field} {NESTED} }}').text
+    assert "utf8_validation" in text and parse_schema("PROTOBUF", text, stored=True).text == text
 
 
 def test_a_generated_class_finds_its_avro_files(rest: Rest, subject: str) -> None:
@@ -215,11 +217,11 @@ def test_the_writer_notices_metadata_that_came_meanwhile() -> None:
     change = changes.Register(
         "s",
         content,
-        machine.compatibility_basis(store, "s", content),
+        machine.compatibility_check_inputs(store, "s", content),
         0,
         machine.inherited_metadata_and_rules(store, "s"),
     )
-    store.apply(*Key(SCHEMA, "s", 1).to_record({"id": 1, "schema": '"int"', "metadata": {"sensitive": ["a"]}}))
+    store.apply_record(*Key(SCHEMA, "s", 1).to_record({"id": 1, "schema": '"int"', "metadata": {"sensitive": ["a"]}}))
     with pytest.raises(RegistryError) as refusal:
         machine.decide_change(store, change, 2**20)
     assert refusal.value.code == Code.OUTDATED
@@ -244,9 +246,9 @@ def test_the_writer_notices_metadata_that_came_meanwhile() -> None:
 def test_a_takeover_keeps_confluents_guid_and_our_earlier_one(extras: Any, confluents: bytes, earlier: bytes) -> None:
     store, key = Store(), Key(SCHEMA, "s", 1)
     guids = [str(uuid.UUID(hashlib.md5(b'"int"' + end).hexdigest())) for end in (confluents, earlier)]
-    store.apply(*key.to_record({"id": 1, "schema": '"int"', **extras}))
+    store.apply_record(*key.to_record({"id": 1, "schema": '"int"', **extras}))
     assert [version.guid for guid in guids for version in store.versions_by_identity(guid)] == [guids[0]] * 2
-    store.apply(key.encode(), None)
+    store.apply_record(key.encode(), None)
     assert not any(map(store.versions_by_identity, guids))
 
 

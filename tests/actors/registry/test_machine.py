@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion.actors.registry import changes, machine
-from logeion.actors.registry.calls import topic_of
+from logeion.actors.registry.calls import topic_for_subject
 from logeion.actors.registry.errors import Code, RegistryError
 from logeion.actors.registry.records import ENTRY_SIZE, ID_MAX, Content, Record, Reference
 from logeion.actors.registry.sessions import DECOMPRESSED_BYTES, _decode_page
@@ -34,7 +34,7 @@ class Log:
     def append(self, *records: Record) -> None:
         self.records += records
         for record in records:
-            self.store.apply(*record)
+            self.store.apply_record(*record)
 
     def change(self, change: changes.Change, size_max: int = 200_000) -> Any:
         """The result, or the code of the refusal."""
@@ -49,7 +49,7 @@ class Log:
         """The version and the id, or the code of the refusal."""
         try:
             result = self.change(
-                changes.Register(subject, content, machine.compatibility_basis(self.store, subject, content))
+                changes.Register(subject, content, machine.compatibility_check_inputs(self.store, subject, content))
             )
         except RegistryError as error:
             return error.code
@@ -68,7 +68,8 @@ class Log:
     def state(self) -> object:
         store = self.store
         versions = {
-            name: [version.json_fields() for version in store.versions(name, deleted=True)] for name in store.subjects
+            name: [version.json_fields() for version in store.list_versions(name, deleted=True)]
+            for name in store.subjects
         }
         return versions, store.configs, store.modes, store.highest_id, store.size
 
@@ -140,7 +141,7 @@ def test_the_records_are_confluents() -> None:
 )
 def test_a_registration_is_refused_if_what_it_was_compared_with_has_changed(meanwhile: changes.Change) -> None:
     log = Log(foreign("a", 1, 1, "x"), foreign("a", 2, 2, "y"))
-    late = changes.Register("a", text("z"), machine.compatibility_basis(log.store, "a", text("z")))
+    late = changes.Register("a", text("z"), machine.compatibility_check_inputs(log.store, "a", text("z")))
     log.change(meanwhile)
     assert log.change(late) is Code.OUTDATED
 
@@ -235,8 +236,10 @@ def test_the_log_of_another_registry_is_read_without_a_check() -> None:
     )
     store = log.store
     assert (list(store.subjects), store.highest_id, store.skipped) == (["a"], 31, 3)
-    assert store.versions_by_identity(30) == store.versions_by_identity("theirs") == [store.version("a", LATEST)]
-    assert store.config("a") == {"compatibilityLevel": "FULL", "compatibilityGroup": "major"}
+    assert (
+        store.versions_by_identity(30) == store.versions_by_identity("theirs") == [store.require_version("a", LATEST)]
+    )
+    assert store.effective_config("a") == {"compatibilityLevel": "FULL", "compatibilityGroup": "major"}
 
 
 def test_sources_stand_behind_their_references_and_have_limits() -> None:
@@ -258,7 +261,7 @@ def test_sources_stand_behind_their_references_and_have_limits() -> None:
 
 def test_a_subject_has_the_rights_of_its_topic() -> None:
     names = ("a-b-value", "a-key", "-key", "value", "a-com.shop.Order")
-    assert list(map(topic_of, names)) == ["a-b", "a", "-key", "value", "a-com.shop.Order"]
+    assert list(map(topic_for_subject, names)) == ["a-b", "a", "-key", "value", "a-com.shop.Order"]
 
 
 _subjects, _numbers, _texts = st.sampled_from("ab"), st.integers(1, 3), st.sampled_from("wxyz").map(text)

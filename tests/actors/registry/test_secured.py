@@ -15,7 +15,7 @@ import logeion
 from logeion import Acl
 from logeion.actors.gateway.port.sasl_session import REFUSAL_DELAY_S
 from logeion.actors.settings.config import Config
-from logeion.actors.settings.loading import load
+from logeion.actors.settings.loading import load_config
 from logeion.actors.tree.claim import StartError
 from logeion.actors.tree.options import require_secret_if_exposed
 from logeion.testing import Broker, broker
@@ -170,7 +170,7 @@ def test_a_listener_that_needs_a_certificate_and_a_password_makes_the_registry_n
 def test_serve_opens_the_registry_to_other_hosts_only_with_logins_or_a_secret(tmp_path: Path) -> None:
     def config(**flags: object) -> Config:
         given = {"registry.port": 8081, "registry.bind": ["0.0.0.0"], "listeners.protocol": "SASL_PLAINTEXT"}
-        return load(flags=given | {name.replace("__", "."): value for name, value in flags.items()}).config
+        return load_config(flags=given | {name.replace("__", "."): value for name, value in flags.items()}).config
 
     require_secret_if_exposed(config())
     for open_to_all in (config(registry__anonymous=True), config(listeners__protocol="PLAINTEXT")):

@@ -20,12 +20,12 @@ def test_nothing_is_appended_if_the_topic_loses_its_compaction_while_the_writer_
     cluster.loop.time.return_value = cluster.system.now_ms.return_value = 1
     cluster.config.registry.max_size = 200_000
     cluster.image.topic_by_id.return_value.partitions = [0]
-    cluster.image.topic_config.return_value = "compact"
+    cluster.image.topic_config_value.return_value = "compact"
     asked = []
 
     async def request(question: object, *_: object, timeout_s: float) -> object:
         asked.append(type(question))
-        cluster.image.topic_config.return_value = "delete"
+        cluster.image.topic_config_value.return_value = "delete"
         if isinstance(question, m.Append):
             return Mock(m.Appended, base_offset=0)
         return Mock(m.Advanced, high_watermark=0)

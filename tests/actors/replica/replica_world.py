@@ -243,8 +243,8 @@ class World:
                 await asyncio.sleep(0.005)
             assert self.bytes_of(node) == self.bytes_of(self.leading)
             # The epoch under way has no record yet, if anything.
-            known = [entry for entry in log.epochs.entries if entry[1] < log.end_offset]
-            assert [entry for entry in follower.log.epochs.entries if entry[1] < log.end_offset] == known
+            known = [entry for entry in log.leader_epoch_cache.entries if entry[1] < log.end_offset]
+            assert [entry for entry in follower.log.leader_epoch_cache.entries if entry[1] < log.end_offset] == known
 
 
 def _kill(service: LeaderService | FollowerService) -> None:

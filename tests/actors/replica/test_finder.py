@@ -56,7 +56,7 @@ class Hosts(System):
     def follow(self, partition: int, node: int = 1) -> asyncio.Task[Lane]:
         leader = WantedLeader("t", partition, 0)
         return self.loop.create_task(
-            self.finder.dial(self, node, *self.address, leader, lambda *_: None, lambda *_: None)
+            self.finder.dial_leader(self, node, *self.address, leader, lambda *_: None, lambda *_: None)
         )
 
 

@@ -51,7 +51,7 @@ async def test_acks_all_waits_for_every_in_sync_replica_to_have_it_on_disk(world
     assert not asked.done()
     follower = world.follow(2)
     assert await asked == [0]
-    assert follower.log.synced_end >= 1
+    assert follower.log.synced_end_offset >= 1
 
 
 @running
@@ -121,7 +121,7 @@ async def test_tails_that_part_are_cut_and_producers_with_them(world: World) -> 
     world.follow(3)
     assert await world.append(batch(b"new", producer=5, sequence=10)) == [10]
     await world.agreed(1, 3)
-    mine, theirs = world.followers[1].log.producers.get(5), leader.log.producers.get(5)
+    mine, theirs = world.followers[1].log.producer_states.get(5), leader.log.producer_states.get(5)
     assert mine is not None and theirs is not None and mine.batches[-1] == theirs.batches[-1]
     # The next leader knows what it has seen, and no more.
     world.kill_leader()
@@ -228,7 +228,7 @@ async def test_without_flush_nothing_is_synced_for_an_acknowledgement(world: Wor
     await world.lead(1, isr=[1, 2])
     follower = world.follow(2)
     assert await world.append(batch(b"a"), batch(b"b")) == [0, 1]
-    assert follower.log.synced_end == 0
+    assert follower.log.synced_end_offset == 0
     await world.agreed(2)
 
 
@@ -338,8 +338,8 @@ async def test_a_topic_can_change_its_flush_while_it_is_replicated(world: World)
     follower = world.follow(2)
     for flush in ("os", "ack", "interval", "ack"):
         configs = {**world.configs, "logeion.flush": flush}
-        leader.configure(configs)
-        follower.configure(configs)
+        leader.apply_topic_config(configs)
+        follower.apply_topic_config(configs)
         await world.append(*(batch(b"%d" % n) for n in range(10)))
         await world.agreed(2)
     assert world.proposals == []
@@ -369,7 +369,7 @@ async def test_a_restarted_follower_syncs_its_records_before_it_confirms_them(wo
     killed.close(clean=False)
     follower = world.follow(2)
     await until(lambda: leader.log.high_watermark == 1)
-    assert follower.log.synced_end == 1
+    assert follower.log.synced_end_offset == 1
 
 
 @running
@@ -387,5 +387,5 @@ async def test_a_trim_that_waits_through_a_truncation_spares_the_new_records(wor
         await world.append(*[batch(b"new")] * 4)
         await world.agreed(2)
     follower.upkeep.queue_trim(*trim.call_args.args)
-    await until(lambda: not follower.upkeep.jobs.busy)
+    await until(lambda: not follower.upkeep.jobs.has_jobs)
     assert follower.log.start_offset == 0

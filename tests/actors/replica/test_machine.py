@@ -148,7 +148,7 @@ def test_a_fetch_waits_for_the_whole_of_a_short_sync_unless_the_topic_stops_sync
     machine.on_written(10, 0.0, short_sync=True)
     effects = machine.on_synced(5, 0.0)
     assert Sync() in effects and not any(isinstance(effect, Fetch) for effect in effects)
-    (fetch,) = [effect for effect in machine.set_durable(False, 0.0) if isinstance(effect, Fetch)]
+    (fetch,) = [effect for effect in machine.set_flush_on_ack(False, 0.0) if isinstance(effect, Fetch)]
     assert (fetch.message.offset, fetch.message.durable_end) == (10, 10)
 
 
@@ -323,7 +323,7 @@ def pauses(machine: ReplicaMachine, count: int, *, host_gone: bool) -> list[floa
         assert machine.deadline is not None
         found.append(machine.deadline - now)
         now = machine.deadline
-        assert [type(effect) for effect in machine.tick(now)] == [Dial]
+        assert [type(effect) for effect in machine.on_timer(now)] == [Dial]
     return found
 
 
@@ -371,8 +371,8 @@ def test_a_leader_that_does_not_answer_in_time_is_dialled_again() -> None:
     machine = follower(wait_ms=1_000)
     fetching(machine)
     assert machine.deadline == pytest.approx(1 + ANSWER_S)
-    assert machine.tick(0.9 + ANSWER_S) == []
-    assert machine.tick(1 + ANSWER_S) == [Hangup(1)]
+    assert machine.on_timer(0.9 + ANSWER_S) == []
+    assert machine.on_timer(1 + ANSWER_S) == [Hangup(1)]
 
 
 def test_a_payload_that_cannot_be_kept_is_fetched_again() -> None:
@@ -381,7 +381,7 @@ def test_a_payload_that_cannot_be_kept_is_fetched_again() -> None:
     machine.on_fetch_response(1, answer(), 500, 0.0)
     assert machine.on_append_failed(0.0) == [Hangup(1)]
     assert machine.end == 0
-    machine.tick(1.0)
+    machine.on_timer(1.0)
     machine.on_connected(2, 1.0)
     machine.on_fetch_response(2, answer(), 30, 1.0)
     # Not one whole batch.
@@ -392,7 +392,7 @@ def test_a_cut_while_a_sync_is_under_way_is_not_undone_by_it() -> None:
     machine = follower([(3, 0)], 10)
     fetching(machine)
     machine.on_fetch_response(1, answer(), 500, 0.0)
-    machine.epochs.assign(4, 10)
+    machine.epochs.record_epoch_start(4, 10)
     assert Sync() in machine.on_written(30, 0.0)
     machine.on_fetch_response(1, answer(diverging_epoch=3, diverging_end=20), 0, 0.0)
     machine.epochs.truncate_end(10)
@@ -412,13 +412,13 @@ def test_a_throttled_replica_out_of_the_isr_fetches_no_more_than_it_may() -> Non
         if not only(machine.on_written(end, now), Fetch):
             assert machine.deadline is not None
             now = machine.deadline
-            assert only(machine.tick(now), Fetch)
+            assert only(machine.on_timer(now), Fetch)
     assert 9_500_000 < fetched < 11_500_000
     machine.on_fetch_response(1, answer(), 2_000_000, now)
     machine.on_written(end + 10, now)
     assert machine.deadline is not None and machine.deadline > now + 0.5
     machine.on_slice_changed(part(isr=[1, 2], throttle=1_000_000, applied=99), now)
-    assert machine.deadline == now and only(machine.tick(now), Fetch)
+    assert machine.deadline == now and only(machine.on_timer(now), Fetch)
 
 
 def test_a_higher_throttle_shortens_the_pause_that_has_begun() -> None:
@@ -427,7 +427,7 @@ def test_a_higher_throttle_shortens_the_pause_that_has_begun() -> None:
     machine.on_fetch_response(1, answer(), 1_000_000, 0.0)
     machine.on_written(10, 0.0)
     machine.on_slice_changed(part(isr=[1], throttle=1_000_000, applied=99), 0.0)
-    assert not only(machine.tick(0.5), Fetch) and only(machine.tick(1.0), Fetch)
+    assert not only(machine.on_timer(0.5), Fetch) and only(machine.on_timer(1.0), Fetch)
 
 
 def test_a_topic_that_begins_to_sync_says_less_until_it_has() -> None:
@@ -435,7 +435,7 @@ def test_a_topic_that_begins_to_sync_says_less_until_it_has() -> None:
     fetching(machine)
     machine.on_fetch_response(1, answer(), 500, 0.0)
     machine.on_written(10, 0.0)
-    assert machine.set_durable(True, 0.0) == [Sync()]
+    assert machine.set_flush_on_ack(True, 0.0) == [Sync()]
     machine.on_fetch_response(1, answer(), 500, 0.0)
     (fetch,) = only(machine.on_written(20, 0.0), Fetch)
     assert fetch.message.durable_end == 0
@@ -452,7 +452,7 @@ class Copy:
         self.records = list(records)
         self.epochs = EpochCache()
         for offset, (epoch, _) in enumerate(records):
-            self.epochs.assign(epoch, offset)
+            self.epochs.record_epoch_start(epoch, offset)
 
     def cut(self, offset: int) -> None:
         del self.records[offset:]
@@ -461,8 +461,8 @@ class Copy:
 
 def agree(leader: Copy, replica: Copy) -> int:
     """Let the replica follow until it has all; the rounds it took."""
-    epoch = max(leader.epochs.latest, replica.epochs.latest) + 1
-    leader.epochs.assign(epoch, len(leader.records))
+    epoch = max(leader.epochs.latest_epoch, replica.epochs.latest_epoch) + 1
+    leader.epochs.record_epoch_start(epoch, len(leader.records))
     slice = part(epoch, isr=[1])
     end = len(leader.records)
     machine = Machine(
@@ -498,7 +498,7 @@ def agree(leader: Copy, replica: Copy) -> int:
                     assert isinstance(effect, SendLog)
                     offset = effect.offset
                     replica.records.append(leader.records[offset])
-                    replica.epochs.assign(leader.records[offset][0], offset)
+                    replica.epochs.record_epoch_start(leader.records[offset][0], offset)
                     pending += behind.on_written(offset + 1, 0.0)
                 case Truncate(offset=offset):
                     replica.cut(offset)
@@ -540,7 +540,7 @@ def test_whatever_they_had_they_agree_in_the_end(seed: int) -> None:
     for copy in (leader, replica):
         if rng.random() < 0.3:
             epoch += 1
-            copy.epochs.assign(epoch, len(copy.records))
+            copy.epochs.record_epoch_start(epoch, len(copy.records))
     agree(leader, replica)
     assert replica.records == leader.records
 
@@ -552,7 +552,7 @@ def test_a_fetch_that_stands_needs_no_timer_and_is_still_answered() -> None:
     machine.on_fetch_parked(1, FetchStands(epoch=6))
     assert machine.deadline == 30 + ANSWER_S
     machine.on_fetch_parked(1, FetchStands(epoch=7))
-    assert machine.deadline is None and machine.tick(3600.0) == []
+    assert machine.deadline is None and machine.on_timer(3600.0) == []
     assert machine.on_fetch_response(1, answer(), 100, 3600.0) == [Append(1)]
 
 
@@ -565,7 +565,7 @@ def test_a_follower_with_a_full_disk_fetches_the_same_payload_ever_more_seldom()
         machine.on_append_failed(now)
         assert machine.deadline is not None
         now, pause = machine.deadline, machine.deadline - now
-        machine.tick(now)
+        machine.on_timer(now)
         machine.on_connected(machine.dial, now)
     assert pause == pytest.approx(REDIAL_MAX_S)
     machine.on_fetch_response(machine.dial, answer(), 500, now)
@@ -584,7 +584,7 @@ def test_below_the_local_start_it_asks_the_store_ever_more_rarely_and_only_for_t
         machine.on_skip_failed(now)
         pauses.append(round(machine.deadline - now, 3))
         now = machine.deadline
-        (fetch,) = only(machine.tick(now), Fetch)
+        (fetch,) = only(machine.on_timer(now), Fetch)
         assert (fetch.message.offset, fetch.message.high_watermark) == (5, 0)
     assert pauses == sorted(pauses) and pauses[0] < pauses[-1] == SKIP_MAX_S and machine.is_current_connection(1)
     machine.on_slice_changed(part(8), now)

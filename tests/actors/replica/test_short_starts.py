@@ -38,5 +38,5 @@ async def test_no_replica_encodes_a_snapshot_of_many_producers_in_one_step(world
     with mock.patch.object(producer_snapshot, "_encode_entries", wraps=producer_snapshot._encode_entries) as encode:
         for first in range(0, 1_200, 600):
             await world.append(*(batch(b"v", producer=number, sequence=0) for number in range(first, first + 600)))
-        await until(lambda: all(log.snapshots.offsets for log in logs), 60)
+        await until(lambda: all(log.producer_snapshots.offsets for log in logs), 60)
     assert encode.call_count >= 4

@@ -13,7 +13,7 @@ from logeion.actors.lanes.stream import Frame
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.storage import leader_state, upkeep
 from logeion.actors.storage.syncer import LogSyncer
-from logeion.log.restart.tier import snapshot_at
+from logeion.log.restart.tier import producer_snapshot_at
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
 from tests.harness.error_codes import Code
@@ -74,7 +74,7 @@ async def offsets(world: World) -> list[int]:
 
 
 def published(world: World) -> tuple[int, int]:
-    state = leader_state.decode((world.directory(world.leading) / "leader-state").read_bytes())
+    state = leader_state.decode_state((world.directory(world.leading) / "leader-state").read_bytes())
     return state.log_start, state.local_start
 
 
@@ -98,7 +98,7 @@ async def test_a_leader_deletes_only_what_the_store_has_and_reports_the_rest(wor
 @running
 async def test_uncommitted_segments_are_not_offered_and_a_new_tiering_hears_all_again(world: World) -> None:
     leader, tiering = await filled(world)
-    leader.configure(world.configs | {"min.insync.replicas": "2"})
+    leader.apply_topic_config(world.configs | {"min.insync.replicas": "2"})
     await world.append(*[batch(VALUE)] * 4, acks=1)
     local = await tiering.hears(end=14)
     assert (local.segments[-1].end, local.lag_segments) == (10, 6)
@@ -140,7 +140,7 @@ async def test_a_new_replica_waits_for_the_store_and_then_knows_the_old_producer
     for answer in (
         m.Refused(code=Code.KAFKA_STORAGE_ERROR, reason="the store is down"),
         m.RemoteStateFound(**state, snapshot=b"damaged"),
-        m.RemoteStateFound(**state, snapshot=snapshot_at(leader.log.store, 8, 0)),
+        m.RemoteStateFound(**state, snapshot=producer_snapshot_at(leader.log.store, 8, 0)),
     ):
         request, question = await own.asked.get()
         assert (question, follower.log.end_offset, world.isr) == (m.FindRemoteState(epoch=1, offset=6), 0, [1])
@@ -148,7 +148,7 @@ async def test_a_new_replica_waits_for_the_store_and_then_knows_the_old_producer
     await until(lambda: world.isr == [1, 2])
     world.close_logs()
     leader = await world.lead(2, isr=[2])
-    assert published(world) == (0, 8) and leader.log.epochs.entries == [(1, 0), (2, 10)]
+    assert published(world) == (0, 8) and leader.log.leader_epoch_cache.entries == [(1, 0), (2, 10)]
     assert await world.append(batch(VALUE, producer=7, sequence=0)) == [0]
 
 
@@ -185,7 +185,7 @@ async def test_after_an_unclean_election_a_follower_cuts_below_its_local_start(w
     await world.append(*[batch(b"other")] * 12)
     follower = world.follow(1)
     await world.agreed(1)
-    assert (follower.log.start_offset, follower.log.local_start) == (0, 0)
+    assert (follower.log.start_offset, follower.log.local_start_offset) == (0, 0)
 
 
 @running

@@ -12,13 +12,13 @@ import pytest
 
 from logeion.actors.kinds import KINDS
 from logeion.actors.lanes.lane import dial, set_process_hello, socket_path
-from logeion.actors.messages import Hello, leader_socket
+from logeion.actors.messages import Hello, leader_socket_name
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.runtime.process import garbage
 from logeion.actors.runtime.process.garbage import BLOCKS_MIN, GarbageCollector
 from logeion.actors.runtime.resident import Resident
-from logeion.actors.runtime.shell import shell_class
+from logeion.actors.runtime.shell import load_shell_class
 from logeion.actors.runtime.specs import FollowerSpec
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.shell import LogShell
@@ -103,7 +103,7 @@ def follower(spec, system, shared):
     return ReplicaShell(FollowerSpec(**fields | {"kind": "replica", "slice": slice}), system, shared)
 
 
-@pytest.mark.parametrize("end", [Resident.crash, Resident.stop])
+@pytest.mark.parametrize("end", [Resident.kill, Resident.stop])
 def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, monkeypatch, end):
     gc.set_threshold(0)
     monkeypatch.setattr(LogShell, "tells_node", False)
@@ -116,7 +116,7 @@ def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, 
         lead, follow = partial(PartitionShell, shared=shared), partial(follower, shared=shared)
         leaders = [house.start(str(at), lead, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
         await house.until(lambda: all(leader.has_served for leader in leaders))
-        lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket(TOPIC, at))) for at in (0, 1)]
+        lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket_name(TOPIC, at))) for at in (0, 1)]
         for lane in lanes:
             await lane.request(append(), [batch(b"first")], timeout_s=20)
         ending = [leaders.pop(0), house.start("2", follow, topic_id=TOPIC, partition=2)]
@@ -127,7 +127,7 @@ def test_an_ended_leader_and_follower_are_freed_without_the_collector(tmp_path, 
             end(ending.pop())
         await house.until(lambda: all(part() is None for part in parts))
         assert (await lanes[1].request(append(), [batch(b"second")], timeout_s=20)).base_offset == 1
-        leaders[0].crash()
+        leaders[0].kill()
         await house.until(lambda: len(house.ended) == 3)
         house.lane_table.close()
         house.pool.shutdown()
@@ -142,7 +142,7 @@ def subclasses(base):
 def test_no_struct_hides_a_way_back_to_its_actor_from_the_collector():
     """A cycle through a struct with ``gc=False`` is never freed."""
     for kind in KINDS:
-        shell_class(kind)  # imports all actors
+        load_shell_class(kind)  # imports all actors
     leads_back = re.compile(r"\b(Any|object|Hashable|Callable|Lane|Ticket|Mail|Frame|Segment)\b|^Work$")
     hidden = [
         f"{struct.__name__}.{field}"

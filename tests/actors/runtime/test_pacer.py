@@ -31,7 +31,7 @@ async def test_many_lines_together_take_one_turn_at_a_time(tmp_path: Path) -> No
             yield None
 
     for number in range(20):
-        Line(pacer, loop, background=bool(number % 2)).add(job(number))
+        Line(pacer, loop, background=bool(number % 2)).add_job(job(number))
     while seen < 40:
         assert len(taken) - seen <= 1
         seen = len(taken)
@@ -54,16 +54,16 @@ async def test_a_claim_passes_on_when_its_holder_is_done_or_its_actor_has_ended(
             assert (yield from run_in_thread(threading.get_ident)) != threading.get_ident()
             events.append(name.upper())
 
-    Line(pacer, actor).add(job("a"))
+    Line(pacer, actor).add_job(job("a"))
     given_up = Line(pacer, loop)
-    given_up.add(job("b"))
+    given_up.add_job(job("b"))
     given_up.close()
     actor.end()
     loop.call_later(0.01, pacer.release_actor_claims, actor)
-    await asyncio.gather(*(Line(pacer, loop).run(job(name)) for name in "cd"))
+    await asyncio.gather(*(Line(pacer, loop).run_job(job(name)) for name in "cd"))
     assert "".join(events) in ("acCdD", "adDcC")
     with pytest.raises(ZeroDivisionError):
-        await Line(pacer, loop).run(run_in_thread(lambda: 1 / 0))
+        await Line(pacer, loop).run_job(run_in_thread(lambda: 1 / 0))
 
 
 @running
@@ -81,9 +81,9 @@ async def test_the_claims_of_a_paused_actor_hold_up_no_neighbour(tmp_path: Path)
             done.append(name)
 
     for name in ("holds", "waits"):
-        Line(pacer, actor).add(job(name))
+        Line(pacer, actor).add_job(job(name))
     actor.pause()
-    await Line(pacer, loop).run(job("neighbour"))
+    await Line(pacer, loop).run_job(job("neighbour"))
     assert done == ["neighbour"]
     actor.resume()
     while len(done) < 3:
@@ -99,7 +99,7 @@ async def test_a_line_that_cannot_refuse_keeps_its_limit_and_its_order(tmp_path:
     for number in range(BEHIND_MAX + 5):
         line.add_with_backpressure(run_in_thread(partial(done.append, number), long=False))
     assert line.job_count == BEHIND_MAX
-    assert await line.run(run_in_thread(done.copy, long=False)) == [*range(BEHIND_MAX + 5)]
+    assert await line.run_job(run_in_thread(done.copy, long=False)) == [*range(BEHIND_MAX + 5)]
 
 
 @pytest.mark.parametrize(("urgency", "share"), [(0, 2 / 6), (0.5, 5 / 7.5), (1, 8 / 9)])
@@ -121,7 +121,7 @@ def test_urgent_background_work_gets_more_of_a_busy_loop(urgency: float, share: 
     pacer = Pacer(loop, print)
     line = Line(pacer, loop, background=True)
     pacer.set_urgency(line, urgency)
-    line.add(job())
+    line.add_job(job())
     while now < 0.3:
         delay_s, call = calls.pop()
         now += delay_s

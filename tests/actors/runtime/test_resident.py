@@ -157,7 +157,7 @@ async def test_a_refused_connection_that_its_actor_has_given_up_does_not_end_the
         if how == "cancels":
             task.cancel()
             await house.until(task.done)
-        resident.crash()
+        resident.kill()
     await house.until(lambda: len(house.ended) == 15)
     del resident, task
     gc.collect()
@@ -184,7 +184,7 @@ async def test_files_stay_open_until_the_last_thread_has_returned(
     await house.until(begun.is_set)
     looks = ["RD", "RD", "RS"]
     monkeypatch.setattr(resident.system, "process_activity", lambda pid: (looks.pop(0), 0))
-    resident.crash()
+    resident.kill()
     await house.until(lambda: house.hung)
     assert looks == [], "a thread that waits for the disk does not hang"
     assert house.ended == []
@@ -216,10 +216,10 @@ async def test_a_crash_closes_its_lanes_and_none_of_its_code_hears_of_that(house
         await house.until(path.exists)
         lanes.append(await dial(loop, path, on_closed=lambda lane, _: heard.append(lane.peer.actor)))
     assert [lane.peer.actor for lane in lanes if lane.peer is not None] == ["partition/one", "partition/other"]
-    residents[0].crash()
+    residents[0].kill()
     await house.until(lambda: heard)
     assert heard == ["partition/one"] and not lanes[1].closed
-    residents[1].crash()
+    residents[1].kill()
     await house.until(lambda: len(house.ended) == 2)
 
 
@@ -242,7 +242,7 @@ async def test_a_paused_actor_does_nothing_until_it_may_go_on(house: House) -> N
     resident.loop.resume()
     await house.until(lambda: len(numbers) == 3)
     assert numbers == [0, 1, 2]
-    resident.crash()
+    resident.kill()
 
 
 @pytest.mark.anyio
@@ -260,7 +260,7 @@ async def test_what_is_said_to_a_paused_actor_reaches_it_unchanged_and_in_order(
     resident.loop.resume()
     resident.loop.enter(hear, Frame(memoryview(scratch), None))
     assert heard == [b"first", b"other"]
-    resident.crash()
+    resident.kill()
 
 
 def test_a_share_of_threads_that_shuts_down_cancels_the_calls_that_wait() -> None:
@@ -324,7 +324,7 @@ async def test_a_socket_may_get_the_number_of_one_that_an_ended_actor_was_readin
 
     resident = house.start("dialling", Dialling)
     await house.until(lambda: numbers)
-    resident.crash()
+    resident.kill()
     ours, theirs = socket.socketpair()
     with ours, theirs:
         assert ours.fileno() == numbers[0]
@@ -376,4 +376,4 @@ async def test_log_lines_name_the_actor_whose_code_runs(house: House) -> None:
     await house.until(lambda: lines)
     assert lines[0].endswith("partition/speaking it happened")
     assert make_formatter("text", "worker/1.1").format(record).endswith("worker/1.1 it happened")
-    resident.crash()
+    resident.kill()

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.lanes import lane
-from logeion.actors.lanes.lane import pack
+from logeion.actors.lanes.lane import encode_frame
 from logeion.actors.messages import ActorExited, ActorsListed, AnyMessage, Hello, ListActors, Ping, StopActor
 from logeion.actors.runtime.process import supervisor_lane
 from logeion.actors.runtime.process.supervisor_lane import NodeEnd, SupervisorEnd
@@ -109,7 +109,7 @@ def test_a_node_that_lost_its_lane_asks_who_runs(tmp_path: Path) -> None:
         node = SupervisorEnd(asyncio.get_running_loop(), tmp_path, theirs.append)
         node.send(stop(1))
         await received(end, ours, 1)
-        end._close("as if it had broken")
+        end._close_lane("as if it had broken")
         await received(end, ours, 2)
         assert ours == [stop(1), ListActors()]
         end.send(ActorsListed(actors=[]))
@@ -127,7 +127,7 @@ def connected(folder: Path) -> socket.socket:
 def said(*messages: AnyMessage) -> bytes:
     data = b""
     for message in (Hello(actor="node/1", kind="node", node=1, pid=1), *messages):
-        head = pack(0, message, ())[0][0]
+        head = encode_frame(0, message, ())[0][0]
         assert isinstance(head, bytes)
         data += head
     return data

@@ -12,7 +12,7 @@ from logeion.actors.lanes.lane import Lane, dial, set_process_hello, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, DescribeLog, Hello, Ping, Pong
 from logeion.actors.runtime import resident
-from logeion.actors.runtime.loop.actor_scope import ignore
+from logeion.actors.runtime.loop.actor_scope import do_nothing
 from tests.actors.runtime.test_resident import House, Quiet
 
 pytestmark = pytest.mark.anyio
@@ -48,7 +48,7 @@ async def house(tmp_path: Path) -> AsyncIterator[Suspended]:
     await house.begin()
     yield house
     house.lane.close()
-    house.actor.crash()
+    house.actor.kill()
     house.lane_table.close()
     house.pool.shutdown()
 
@@ -59,7 +59,7 @@ async def test_the_messages_of_a_new_lane_arrive_until_the_actor_closes_it(house
     for _ in range(2):
         house.lane.tell(DescribeLog())
     await house.until(lambda: house.actor.loop.work_metrics().waiting == 2)
-    house.actor.system.resume(ignore)
+    house.actor.system.resume(do_nothing)
     assert house.heard == [DescribeLog()] * (1 if hangs_up else 2)
 
 

@@ -155,7 +155,7 @@ def test_a_sigterm_right_after_the_fork_ends_the_child() -> None:
     before = signal.signal(signal.SIGTERM, lambda *_: None)
     try:
         for _ in range(10):
-            process, _ = thespian_traps.create_child(parent, object, {})
+            process, _ = thespian_traps.create_child_actor(parent, object, {})
             process.terminate()
             process.join(10)
             assert process.exitcode == -signal.SIGTERM

@@ -119,7 +119,7 @@ class Reader(Shell):
 
     def _changed(self) -> None:
         assert running.loop is self.loop and not self.crashes
-        self.told.append(self.topics.applied)
+        self.told.append(self.topics.applied_offset)
 
 
 async def until(condition: Callable[[], object]) -> None:
@@ -138,12 +138,15 @@ async def reader_in(worker: WorkerShell, incarnation: int) -> Any:
 async def test_the_actors_of_a_worker_share_one_image_and_none_harms_another(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Reader)
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Reader)
     controller, worker, end = Controller(tmp_path), worker_in(tmp_path), len(RECORDS)
     controller.end = controller.committed = end - 2
     crashing, paused, other = [await reader_in(worker, number) for number in (1, 2, 3)]
     await until(lambda: crashing.told and paused.told and other.told)
-    assert len(controller.lanes) == 1 and paused.topics.partitions is other.topics.partitions
+    assert (
+        len(controller.lanes) == 1
+        and paused.topics.topic_ids_and_partition_counts is other.topics.topic_ids_and_partition_counts
+    )
 
     crashing.crashes = True
     paused.loop.pause()
@@ -157,7 +160,7 @@ async def test_the_actors_of_a_worker_share_one_image_and_none_harms_another(
     # A new one, because pytest keeps the traceback of the crash, and with it the readers of that moment.
     ended = weakref.ref((await reader_in(worker, 4)).topics)
     await until(lambda: ended().known.is_set())
-    worker.residents["partition/orders-4"].crash()
+    worker.residents["partition/orders-4"].kill()
     await until(lambda: gc.collect() >= 0 and ended() is None)
     controller.listener.close()
 
@@ -166,7 +169,7 @@ async def test_the_actors_of_a_worker_share_one_image_and_none_harms_another(
 async def test_a_later_actor_does_not_trust_an_image_that_has_fallen_behind(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Reader)
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Reader)
     controller, worker, end = Controller(tmp_path), worker_in(tmp_path), len(RECORDS)
     controller.end = controller.committed = end - 2
     first = await reader_in(worker, 1)

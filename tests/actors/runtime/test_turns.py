@@ -10,7 +10,7 @@ import weakref
 
 import pytest
 
-from logeion.actors.lanes.turn_ends import at_turn_end
+from logeion.actors.lanes.turn_ends import make_end_of_turn_scheduler
 from logeion.actors.runtime.loop.turns import new_loop
 
 
@@ -145,7 +145,7 @@ def test_last_calls_follow_the_callbacks_of_their_turn_and_need_no_event(loop):
         seen.append("last")
         (plan if len(seen) < 7 else loop.stop)()
 
-    plan = at_turn_end(loop, last)
+    plan = make_end_of_turn_scheduler(loop, last)
     loop.call_soon(plan)
     loop.call_soon(seen.append, "soon")
     loop.call_soon(loop.call_soon, seen.append, "next turn")

@@ -14,7 +14,7 @@ from logeion.cli.main import cli
 from logeion.log.checks import held
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.dump import dump_batches
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.disk.store import Store
@@ -47,17 +47,17 @@ def test_after_a_power_cut_the_reader_sees_what_a_start_finds_and_no_damage(cras
             replica.log.roll()
     world.disk.crash_host(*crash)
     before = world.disk.image()
-    extent = LogAtRest(replica.directory, world.disk).read_extent()
-    assert verify(Path(replica.directory), world.disk).problems == []
+    extent = LogAtRest(replica.directory, world.disk).read_offset_range_and_epochs()
+    assert verify_log_directory(Path(replica.directory), world.disk).problems == []
     assert world.disk.image() == before
     log = reopen(world.disk, replica)
-    assert (extent.start, extent.end, extent.epochs.entries) == (0, log.end_offset, log.epochs.entries)
+    assert (extent.start, extent.end, extent.epochs.entries) == (0, log.end_offset, log.leader_epoch_cache.entries)
     assert extent.end >= 5 * JOINED and (unsynced > 1 or not extent.damaged)
 
 
 def test_a_damaged_entry_of_the_journal_does_not_hide_the_records_behind_it():
     disk, (first, _) = damaged(SyncWorld())
-    extent = LogAtRest(first.directory, disk).read_extent()
+    extent = LogAtRest(first.directory, disk).read_offset_range_and_epochs()
     assert extent.damaged and extent.readable_end == JOINED + 3
 
 
@@ -70,7 +70,7 @@ def test_a_stray_has_its_own_records_of_the_journal_and_no_others(tmp_path):
     for path, file in after_power_cut(world).names.items():
         if path.startswith(stray.directory):
             (tmp_path / "orders-0" / Path(path).name).write_bytes(file.data)
-    aside = directories.rename_aside(tmp_path, "orders", TOPIC_ID, 0, names.STRAY)
+    aside = directories.rename_partition_dir_aside(tmp_path, "orders", TOPIC_ID, 0, names.STRAY)
     assert dumped(aside)[-1] == "own" and not any(b"secret" in file.read_bytes() for file in aside.iterdir())
 
 
@@ -154,7 +154,7 @@ def test_damage_costs_only_the_damaged_record_also_after_a_failed_sync(tmp_path,
     assert not failed or command("accept-cut", directory).exit_code == 0
     for _ in range(2):
         assert served(directory) == {at: value for at, value in VALUES.items() if at != offset}
-    assert verify(directory).problems == []
+    assert verify_log_directory(directory).problems == []
 
 
 def long_log(directory, values):
@@ -165,7 +165,7 @@ def long_log(directory, values):
     log.advance_high_watermark(log.sync())
     log.durability.advance_saved_synced_end()
     log.durability.write_recovery_point(log.end_offset)
-    positions = [log.position_of(offset)[1] for offset in range(log.end_offset)]
+    positions = [log.segment_and_position_of(offset)[1] for offset in range(log.end_offset)]
     log.on_sync_failed(StorageError("Input/output error"))
     log.close(clean=False)
     return directory / (names.segment_stem(0) + names.LOG), positions
@@ -245,7 +245,7 @@ def test_a_small_file_that_the_disk_cannot_read_is_given_up(name):
     disk.pread = pread
     with pytest.raises(StorageError):
         open_log(disk)
-    assert mending.accept_loss(Store(disk, str(DIRECTORY)), LogConfig()) == []
+    assert mending.remove_damaged_batches(Store(disk, str(DIRECTORY)), LogConfig()) == []
     assert records_of(open_log(disk)) == VALUES
 
 
@@ -262,7 +262,7 @@ def test_accept_loss_leaves_alone_a_sound_log_a_replica_and_the_metadata_log(tmp
 def test_verify_does_not_take_missing_synced_records_for_a_power_cut(tmp_path):
     directory = written(tmp_path / "t-0", rebooted=True)
     os.truncate(max(directory.glob("*.log")), 0)
-    assert "missing" in verify(directory).problems[0].what
+    assert "missing" in verify_log_directory(directory).problems[0].what
 
 
 @pytest.mark.parametrize("segments", [1, 5])
@@ -272,4 +272,4 @@ def test_verify_does_not_blame_a_power_cut_in_a_directory_that_no_node_has_opene
     for segment in sorted(directory.glob("*.log"))[:segments]:
         for file in directory.glob(f"{segment.stem}.*"):
             file.rename(tmp_path / file.name)
-    assert "CRC" in verify(tmp_path).problems[0].what
+    assert "CRC" in verify_log_directory(tmp_path).problems[0].what

@@ -30,9 +30,9 @@ class Cold(Files):
         self.loaded: list[int] = []
         self.threads: set[threading.Thread] = set()
 
-    def is_cached(self, fd: int, position: int, size: int) -> bool:
+    def is_in_page_cache(self, fd: int, position: int, size: int) -> bool:
         loaded = all(at in self.loaded for at in range(position, position + size, PIECE))
-        return loaded and super().is_cached(fd, position, size)
+        return loaded and super().is_in_page_cache(fd, position, size)
 
     def load(self, fd: int, position: int, size: int) -> None:
         super().load(fd, position, size)

@@ -34,7 +34,7 @@ class World:
         return SimpleNamespace(cancel=lambda: setattr(self, "timer", None))
 
     def on_calm(self):
-        assert not self.commits.busy
+        assert not self.commits.is_deferring_writes
         self.calms += 1
 
     def wait(self, seconds):
@@ -47,7 +47,7 @@ class World:
     def commit(self, times=1):
         for _ in range(times):
             append(self.log, b"v")
-            self.commits.advance(self.log.end_offset)
+            self.commits.advance_high_watermark(self.log.end_offset)
 
     @property
     def saved(self):
@@ -59,7 +59,7 @@ def busy():
     """A log whose state file is one step behind."""
     world = World()
     world.commit(BUSY_STEPS + 1)
-    assert world.commits.busy and world.saved == BUSY_STEPS
+    assert world.commits.is_deferring_writes and world.saved == BUSY_STEPS
     return world
 
 
@@ -67,7 +67,7 @@ def test_a_log_with_few_steps_in_a_period_writes_each():
     world = World()
     for step in range(1, 4 * BUSY_STEPS):
         world.commit()
-        assert world.saved == step and not world.commits.busy
+        assert world.saved == step and not world.commits.is_deferring_writes
         world.wait(PERIOD_S / (BUSY_STEPS - 2))
 
 
@@ -96,7 +96,7 @@ def test_after_close_no_step_is_deferred(busy):
 
 
 def test_the_state_of_a_failed_log_stays_as_it_is(busy):
-    busy.log.durability.fence_log(StorageError("half a cut", "/data/orders-0"))
+    busy.log.durability.mark_log_failed(StorageError("half a cut", "/data/orders-0"))
     busy.commits.close()
     assert busy.saved == BUSY_STEPS
 

@@ -61,11 +61,11 @@ async def test_a_log_that_doubles_while_another_is_compacted_is_named_until_it_h
         await write(8)
         await until_due(leader)
         with patch.multiple(compaction_backlog, SIZE_MIN=1, WARN_AFTER_S=0):
-            work.begin()
+            work.start_now()
             assert not read_warnings() and not work.pacer.urgency
             await write(20)
             await until(read_warnings, 60, "the warning")
             assert "cannot keep up" in read_warnings()[0] and work.pacer.urgency == 1
             other.close()
-            await until(lambda: not read_warnings() and not work.busy, 60, "the end of the warning")
+            await until(lambda: not read_warnings() and not work.is_running, 60, "the end of the warning")
         assert not work.pacer.urgency and not ended

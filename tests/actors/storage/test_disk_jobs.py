@@ -15,7 +15,7 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors.lanes.lane import Lane, RefusedError, dial, set_process_hello, socket_path
-from logeion.actors.messages import DescribeLogs, Hello, TrimLog, leader_socket
+from logeion.actors.messages import DescribeLogs, Hello, TrimLog, leader_socket_name
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.resident import KILLED
@@ -25,7 +25,7 @@ from logeion.actors.storage.shell import LogShell
 from logeion.actors.tree.log_figures import describe_logs
 from logeion.log.disk import loop_guard
 from logeion.log.disk.files import Files
-from logeion.log.disk.loop_guard import report_race
+from logeion.log.disk.loop_guard import report_concurrent_log_use
 from logeion.log.reading.lookup import timestamp_at_offset
 from logeion.wire.errors import KafkaStorageError
 from tests.actors.partition.test_leader import TOPIC, append, batch
@@ -46,7 +46,7 @@ class Trimming(House):
         lead = partial(PartitionShell, shared=shared_of(System(self.loop)))
         self.slow, self.other = (self.start(str(at), lead, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1))
         await self.until(lambda: self.slow.has_served and self.other.has_served)
-        paths = [socket_path(self.folder / "run", leader_socket(TOPIC, at)) for at in (0, 1)]
+        paths = [socket_path(self.folder / "run", leader_socket_name(TOPIC, at)) for at in (0, 1)]
         self.slow_lane, self.other_lane = [await dial(self.loop, path) for path in paths]
         await produce(self.slow_lane)
 
@@ -74,8 +74,8 @@ async def house(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await house.begin()
     yield house
     house.disk_answers.set()
-    house.slow.crash()
-    house.other.crash()
+    house.slow.kill()
+    house.other.kill()
     await house.until(lambda: len(house.ended) == 2)
     await asyncio.gather(house.trim, return_exceptions=True)
     house.lane_table.close()
@@ -116,7 +116,7 @@ async def test_a_log_refuses_other_threads_until_its_job_has_ended(house: Trimmi
 
 
 def test_a_node_reports_a_race_by_a_line_that_fails_a_test(caplog: pytest.LogCaptureFixture) -> None:
-    report_race("/data/orders-0")
+    report_concurrent_log_use("/data/orders-0")
     assert type_errors.SIGN.search(caplog.text) and "test_a_node_reports_a_race" in caplog.text
 
 
@@ -130,10 +130,10 @@ async def test_health_sees_a_job_that_hangs(house: Trimming, monkeypatch: pytest
 
 @pytest.mark.anyio
 async def test_a_killed_actor_keeps_its_lock_until_its_job_has_ended(house: Trimming) -> None:
-    house.slow.crash()
+    house.slow.kill()
     await produce(house.other_lane)
     with pytest.raises(BlockingIOError):
-        Files().lock(f"{house.slow.spec.directory}/.lock")
+        Files().acquire_file_lock(f"{house.slow.spec.log_directory}/.lock")
     house.disk_answers.set()
     await house.until(lambda: house.ended == [(house.slow.spec.actor, KILLED)])
 
@@ -172,15 +172,15 @@ def test_the_workers_syncs_leave_a_log_alone_while_a_job_has_it(sync: str, journ
     replica.produce()
     if sync == "runs":
         system.loop.run()
-    disk_jobs.DiskJobs(replica.log, system, replica.syncer).add("compaction", Mock(), Mock(), keeps_journal=True)
+    disk_jobs.DiskJobs(replica.log, system, replica.syncer).queue_job("compaction", Mock(), Mock(), keeps_journal=True)
     _, begin_job = system.pacer.disk.call_when_thread_free.call_args.args
     begin_job()
     world.go_on()
-    assert replica.log.synced_end == replica.ends[-1] == JOINED
-    _, on_job_ended = system.pacer.disk.start.call_args.args
+    assert replica.log.synced_end_offset == replica.ends[-1] == JOINED
+    _, on_job_ended = system.pacer.disk.start_job.call_args.args
     on_job_ended(Mock())
     world.go_on()
-    assert replica.log.synced_end == replica.ends[-1] == JOINED + 1
+    assert replica.log.synced_end_offset == replica.ends[-1] == JOINED + 1
 
 
 def test_a_sync_in_a_watched_thread_writes_a_line_that_fails_a_test(

@@ -13,7 +13,7 @@ from logeion.actors.storage.journal_syncs import ENOUGH_LOGS, MAX_AGE_S, PAUSE_S
 from logeion.actors.storage.sync_machine import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
 from logeion.log.checks.dump import dump_batches
-from logeion.log.checks.verify import verify
+from logeion.log.checks.verify import verify_log_directory
 from logeion.log.config import LogConfig
 from logeion.log.disk import journal, redo
 from logeion.log.disk.journal import ENTRY_BYTES
@@ -51,7 +51,7 @@ def produce(world, served, value=b"v", times=1):
 def joined(world, count, *, allowed=True):
     served = [Served(world, number, segment_bytes=1 << 24) for number in range(count)]
     for replica in served:
-        replica.syncer.allow_journal(allowed)
+        replica.syncer.set_journal_allowed(allowed)
     produce(world, served, times=JOINED)
     return served
 
@@ -100,11 +100,11 @@ def test_there_is_no_journal_before_its_feature_level_and_none_after_a_downgrade
     served = joined(world, 2, allowed=False)
     assert links(world.disk) == []
     for replica in served:
-        replica.syncer.allow_journal(True)
+        replica.syncer.set_journal_allowed(True)
     produce(world, served, times=JOINED + 1)
     assert len(links(world.disk)) == 2
     for replica in served:
-        replica.syncer.allow_journal(False)
+        replica.syncer.set_journal_allowed(False)
     world.go_on()
     assert links(world.disk) == []
     assert [replica.log.durability.stored_end for replica in served] == [2 * JOINED + 1] * 2
@@ -128,7 +128,7 @@ def test_a_large_append_is_written_once_and_the_next_small_one_waits_for_it(worl
 
 def test_a_log_of_large_appends_does_not_join(world):
     replica = Served(world, 0, segment_bytes=1 << 24)
-    replica.syncer.allow_journal(True)
+    replica.syncer.set_journal_allowed(True)
     produce(world, [replica], b"L" * ENTRY_BYTES, times=2 * JOINED)
     assert links(world.disk) == []
 
@@ -214,7 +214,7 @@ def test_a_sync_of_the_journal_that_fails_late_acknowledges_nothing(world, meanw
         world.go_on()
         served[0].syncer.resume()
     world.go_on()
-    assert [(replica.ends[-1], replica.log.synced_end) for replica in served] == [(JOINED, JOINED)] * 2
+    assert [(replica.ends[-1], replica.log.synced_end_offset) for replica in served] == [(JOINED, JOINED)] * 2
     assert all(replica.log.fatal_error for replica in served)
 
 
@@ -303,12 +303,12 @@ def test_a_cut_while_the_journal_is_synced_does_not_count_for_new_records(world)
     replica.log.truncate(JOINED)
     append(replica.log, b"another")
     world.go_on()
-    assert replica.log.synced_end == JOINED
+    assert replica.log.synced_end_offset == JOINED
     assert reopen(after_power_cut(world), replica).end_offset == JOINED
 
 
 @inline_and_in_thread
-@pytest.mark.parametrize("cut", [Log.truncate, Log.reset], ids=["truncate", "reset"])
+@pytest.mark.parametrize("cut", [Log.truncate, Log.clear_and_start_at], ids=["truncate", "reset"])
 def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(world, cut):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"removed")
@@ -327,7 +327,7 @@ def test_a_segment_that_retention_has_removed_does_not_come_back(world):
     produce(world, [replica], b"deleted")
     replica.log.advance_high_watermark(JOINED + 1)
     replica.log.roll()
-    replica.log.delete_before(JOINED + 1)
+    replica.log.delete_records_before(JOINED + 1)
     replica.log.store.sync_directory()
     disk = after_power_cut(world)
     assert links(disk) and records_of(reopen(disk, replica)) == {}
@@ -337,7 +337,7 @@ def test_a_segment_that_retention_has_removed_does_not_come_back(world):
 @inline_and_in_thread
 def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
     (replica,) = joined(world, 1)
-    replica.log.configure(LogConfig(compact=True, delete=False, min_cleanable_dirty_ratio=0.0))
+    replica.log.update_config(LogConfig(compact=True, delete=False, min_cleanable_dirty_ratio=0.0))
     produce(world, [replica], times=3)
     replica.log.advance_high_watermark(JOINED + 3)
     replica.log.roll()
@@ -377,7 +377,7 @@ def test_an_idle_log_gives_up_its_link_before_it_rests(world):
 def test_a_topic_that_changes_to_flush_os_has_its_entries_synced_once(world):
     (replica,) = joined(world, 1)
     produce(world, [replica])
-    replica.log.configure(LogConfig(flush="os"))
+    replica.log.update_config(LogConfig(flush="os"))
     replica.syncer.sync_in_background()
     world.go_on()
     assert links(world.disk) == [] and replica.log.durability.stored_end == JOINED + 1
@@ -442,7 +442,7 @@ def test_the_only_replica_gives_up_a_damaged_entry_only_when_an_operator_says_so
     for _ in range(2):
         with pytest.raises(DamageError, match="lacks the bytes"):
             reopen(disk, first)
-    mending.accept_loss(Store(disk, first.directory), first.log.config)
+    mending.remove_damaged_batches(Store(disk, first.directory), first.log.config)
     log = reopen(disk, first)
     assert records_of(log)[JOINED] == b"before" and log.end_offset == JOINED + 3
 
@@ -527,7 +527,7 @@ def test_a_turn_takes_no_more_than_the_journal_has_room_for(world):
 
 def test_a_log_that_is_seldom_written_does_not_join(world):
     replica = Served(world, 0)
-    replica.syncer.allow_journal(True)
+    replica.syncer.set_journal_allowed(True)
     for _ in range(2 * JOINED):
         world.system.loop.pass_time(JOIN_PAUSE_S + 1)
         produce(world, [replica])
@@ -535,7 +535,7 @@ def test_a_log_that_is_seldom_written_does_not_join(world):
 
 
 def test_a_release_without_the_journal_takes_a_link_for_a_foreign_segment_and_refuses_the_log():
-    assert names.looks_like_segment(names.Link(0, bytes(8), 0).name)
+    assert names.looks_like_segment(names.Link(0, bytes(8), 0).file_name)
 
 
 @inline_and_in_thread
@@ -553,7 +553,7 @@ def test_dump_and_verify_show_the_log_with_its_entries_and_change_nothing(world)
     before = disk.image()
     rows = list(dump_batches(Path(second.directory), records=True, files=disk))
     assert [row["records"][0]["value"] for row in rows[JOINED:]] == ["before", "damaged", "behind"]
-    sound, bad = verify(Path(second.directory), disk), verify(Path(first.directory), disk)
+    sound, bad = verify_log_directory(Path(second.directory), disk), verify_log_directory(Path(first.directory), disk)
     assert (sound.end_offset, sound.problems) == (JOINED + 3, [])
     assert "3 appends are only in the journal" in sound.notes[-1]
     assert bad.problems and "damaged entries" in bad.notes[-1]
@@ -605,7 +605,9 @@ def test_the_last_append_in_memory_has_the_bytes_of_the_segment(steps):
         else:
             replica.produce(bytes(ENTRY_BYTES) if step == "large" else step.encode())
         end = log.active_segment.size
-        for position in {log.position_of(offset)[1] for offset in range(log.active_segment.base, log.end_offset)}:
+        for position in {
+            log.segment_and_position_of(offset)[1] for offset in range(log.active_segment.base, log.end_offset)
+        }:
             assert log.links.buffered_last_append(position, end - position) in (
                 b"",
                 log.active_segment.read(position, end - position),

@@ -63,7 +63,7 @@ def test_many_quiet_logs_join_soon_and_are_renewed_group_by_group(world):
     served = world.serve(GROUPS * 8)
     assert len(served) > MANY_LOGS
     for replica in served:
-        replica.syncer.allow_journal(True)
+        replica.syncer.set_journal_allowed(True)
     produce(world, served)
     wait(world, 10)
     produce(world, served, times=2)
@@ -120,7 +120,7 @@ def test_a_disk_that_has_filled_up_gets_no_next_journal(world):
 
 def test_no_entry_passes_a_sync_that_has_other_new_names(world):
     (replica,) = joined(world, 1)
-    replica.log.store.replace("leader-epoch-checkpoint", replica.log.epochs.encode(), durable=False)
+    replica.log.store.replace_file("leader-epoch-checkpoint", replica.log.leader_epoch_cache.encode(), durable=False)
     world.system.loop.pass_time(MAX_AGE_S * RENEWALS_BY)
     assert not is_acknowledged_without_a_thread(world, replica)
     world.go_on()
@@ -203,7 +203,7 @@ def test_the_saved_end_excludes_records_that_only_the_journal_has(world):
     world.system.pool.work()
     assert is_acknowledged_without_a_thread(world, replica, b"only in the journal")
     replica.log.durability.advance_saved_synced_end()
-    segment = replica.log.store.path(replica.log.active_segment.name + names.LOG)
+    segment = replica.log.store.file_path(replica.log.active_segment.name + names.LOG)
     assert b"only in the journal" not in after_power_cut(world).names[segment].data
     assert replica.log.store.read_decoded(names.SYNCED_END, checkpoints.decode_synced_end) == JOINED + 1
 
@@ -233,7 +233,7 @@ def test_an_append_that_meets_the_renewal_of_its_idle_log_is_durable(world):
 def test_a_log_that_joins_late_is_ready_for_the_next_journal_at_once(world):
     early, late = world.serve(2)
     for replica in early, late:
-        replica.syncer.allow_journal(True)
+        replica.syncer.set_journal_allowed(True)
     produce(world, [early], times=JOINED)
     wait(world, MAX_AGE_S - 1)
     produce(world, [late], times=JOINED - 1)

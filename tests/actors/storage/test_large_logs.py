@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.messages import TrimLog
-from logeion.actors.storage.shell import is_large
+from logeion.actors.storage.shell import is_slow_to_open
 from logeion.log.disk.segments import REMOVALS_MAX
 from tests.actors.partition.test_leader import running, serving
 from tests.log.world import append, open_log
@@ -25,18 +25,18 @@ def test_many_segments_are_removed_some_at_a_time_until_all_are_gone(tmp_path: P
             append(log, bytes(400))
         log.close(clean=False)
         (folder / "t-0" / "partition.metadata").unlink()
-        assert is_large(str(folder / "t-0"))
+        assert is_slow_to_open(str(folder / "t-0"))
         async with serving(folder, epoch=1, **SETTINGS) as (leader, lane, ended):
             left = len(leader.log.segments)
             if cause == "trim":
                 lane.tell(TrimLog(epoch=1, offset=-1))
             else:
-                leader.configure(SETTINGS | {"retention.bytes": "0"})
-            while left > 1 or leader.log.segment_files.purge_is_due(2**62):
+                leader.apply_topic_config(SETTINGS | {"retention.bytes": "0"})
+            while left > 1 or leader.log.segment_files.is_file_purge_due(2**62):
                 await asyncio.sleep(0)
                 before, left = left, len(leader.log.segments)
                 assert before - left <= 2 * REMOVALS_MAX
-            assert not ended and not is_large(str(folder / "t-0"))
+            assert not ended and not is_slow_to_open(str(folder / "t-0"))
 
     running(body)(tmp_path)
 
@@ -47,4 +47,4 @@ def test_a_log_with_many_producers_counts_as_large(tmp_path: Path) -> None:
     for producer in range(1_500):
         append(log, b"", producer=(producer, 0, 0))
     log.close()
-    assert is_large(str(tmp_path))
+    assert is_slow_to_open(str(tmp_path))

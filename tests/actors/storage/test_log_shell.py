@@ -28,7 +28,7 @@ class Serving:
     def __init__(self) -> None:
         self.configured: list[dict[str, str]] = []
 
-    def configure(self, configs: dict[str, str]) -> None:
+    def apply_topic_config(self, configs: dict[str, str]) -> None:
         self.configured.append(configs)
 
 

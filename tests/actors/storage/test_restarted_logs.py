@@ -60,7 +60,7 @@ def check_power_cuts(world: SyncWorld, replica: Served, records: int, epochs: li
         disk.crash_host("lost", fate_of_names)
         EpochCache.decode(disk.read_file(f"{replica.directory}/{names.EPOCHS}", 1000))
         log = reopen(disk, replica, replicated=True)
-        assert (len(records_of(log)), log.epochs.entries) == (records, epochs)
+        assert (len(records_of(log)), log.leader_epoch_cache.entries) == (records, epochs)
 
 
 def test_old_logs_open_and_begin_their_epochs_with_one_sync_in_all() -> None:
@@ -97,7 +97,7 @@ def test_an_old_log_whose_start_may_need_a_sync_is_left_to_a_thread(event: str) 
     }
     events[event]()
     assert not crashed_while_appending(restart(world).disk, replica.directory)
-    assert reopen(world.disk, replica).epochs.entries == [(0, 0)]
+    assert reopen(world.disk, replica).leader_epoch_cache.entries == [(0, 0)]
 
 
 def test_logs_that_were_in_a_journal_join_the_next_by_one_sync_before_their_first_append() -> None:
@@ -105,7 +105,7 @@ def test_logs_that_were_in_a_journal_join_the_next_by_one_sync_before_their_firs
     served = [Served(world, number, segment_bytes=1 << 24) for number in range(6)]
     since, old_links = len(world.disk.trace), set(links(world.disk))
     for replica in served:
-        replica.syncer.allow_journal(True)
+        replica.syncer.set_journal_allowed(True)
     world.go_on()
     assert len(world.synced(since)) == 1 and old_links.isdisjoint(links(world.disk))
     assert [replica.log.links.journal is not None for replica in served] == [True] * 5 + [False]
@@ -118,7 +118,7 @@ def test_logs_that_were_in_a_journal_join_the_next_by_one_sync_before_their_firs
 def rejoin(world: SyncWorld, count: int) -> list[Served]:
     served = [Served(world, number, segment_bytes=1 << 24) for number in range(count)]
     for replica in served:
-        replica.syncer.allow_journal(True)
+        replica.syncer.set_journal_allowed(True)
     return served
 
 
@@ -168,7 +168,7 @@ class Starting(House):
     error: OSError | None = None
 
     async def begin(self) -> None:
-        self.directory = Path(leader_spec(self.folder, "old", topic_id=TOPIC).directory)
+        self.directory = Path(leader_spec(self.folder, "old", topic_id=TOPIC).log_directory)
         log = Log.open(self.directory, LogConfig.from_topic({}), now_ms=NOW, topic_id=TOPIC)
         log.become_leader(0)
         append(log, b"v")
@@ -189,7 +189,7 @@ class Starting(House):
         await self.until(reached.is_set)
 
     def read_epoch(self) -> int:
-        return EpochCache.decode((self.directory / names.EPOCHS).read_bytes()).latest
+        return EpochCache.decode((self.directory / names.EPOCHS).read_bytes()).latest_epoch
 
 
 @pytest.fixture
@@ -201,7 +201,7 @@ async def house(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await house.begin()
     yield house
     house.disk_answers.set()
-    house.leader.crash()
+    house.leader.kill()
     await house.until(lambda: house.ended)
     house.lane_table.close()
     house.pool.shutdown()
@@ -225,10 +225,10 @@ async def test_a_failed_sync_of_the_epoch_ends_the_leader_and_keeps_the_old_file
 
 @pytest.mark.anyio
 async def test_a_killed_leader_keeps_its_files_until_the_sync_of_its_epoch_has_ended(house: Starting) -> None:
-    house.leader.crash()
+    house.leader.kill()
     await asyncio.sleep(0.01)  # nothing may happen
     with pytest.raises(BlockingIOError):
-        Files().lock(str(house.directory / names.LOCK))
+        Files().acquire_file_lock(str(house.directory / names.LOCK))
     house.disk_answers.set()
     await house.until(lambda: house.ended == [(house.leader.spec.actor, KILLED)])
     assert house.read_epoch() == 0

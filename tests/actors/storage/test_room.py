@@ -135,8 +135,8 @@ async def test_a_compaction_that_runs_out_of_room_removes_its_files_and_waits_fo
     work = Compaction(log, loop, pacer, jobs, name="t", now_ms=lambda: 2, sync=log.sync, fatal=errors.append, room=room)
     for free, writes, left in ((MIB, True, size), (MIB + 1, False, size), (3 * MIB, True, size // 2)):
         rooms.clear()
-        work.begin()
-        while work.busy:
+        work.start_now()
+        while work.is_running:
             await asyncio.sleep(0.01)
         assert (min(rooms) < free, log.size, copies(), errors) == (writes, left, [], [])
     work.close()

@@ -121,7 +121,7 @@ def test_each_file_is_synced_where_one_call_would_not_do(
     if why == "two volumes":
         served[2].syncer.device = 7
     if why == "dirty pages":
-        monkeypatch.setattr(world.disk, "dirty_bytes", lambda: GIGABYTE)
+        monkeypatch.setattr(world.disk, "dirty_page_cache_bytes", lambda: GIGABYTE)
     for replica in served:
         replica.log.sync()
     since = world.disk.steps
@@ -137,7 +137,7 @@ def test_a_few_dirty_megabytes_are_written_along_but_not_again_and_again(
 ) -> None:
     served = world.serve(2)
     since = quiet(served, world)
-    monkeypatch.setattr(world.disk, "dirty_bytes", lambda: 16 << 20)
+    monkeypatch.setattr(world.disk, "dirty_page_cache_bytes", lambda: 16 << 20)
     for _ in range(2):
         for replica in served:
             replica.produce()
@@ -209,7 +209,7 @@ def test_a_producer_does_not_wait_behind_syncs_that_nobody_waits_for(world: Sync
     assert (first.ends, second.ends) == ([], [2])
     world.system.pool.given.append(held)
     world.go_on()
-    assert first.log.synced_end == 2 and first.ends == []
+    assert first.log.synced_end_offset == 2 and first.ends == []
 
 
 def test_a_segment_that_is_closed_during_a_sync_is_synced_without_a_further_append(world: SyncWorld) -> None:
@@ -220,7 +220,7 @@ def test_a_segment_that_is_closed_during_a_sync_is_synced_without_a_further_appe
         replica.syncer.sync_in_background()
         world.system.loop.run()
     world.go_on()
-    assert replica.log.synced_end == 2 and not replica.log.unsynced_segments
+    assert replica.log.synced_end_offset == 2 and not replica.log.unsynced_segments
 
 
 def test_who_drains_hears_when_the_sync_has_returned_and_its_failure_is_noted(world: SyncWorld) -> None:
@@ -240,7 +240,7 @@ def test_who_drains_hears_when_the_sync_has_returned_and_its_failure_is_noted(wo
     world.busy = False
     second.produce()
     world.go_on()
-    assert (second.ends, second.log.synced_end) == ([], 1)
+    assert (second.ends, second.log.synced_end_offset) == ([], 1)
 
 
 def test_close_waits_for_the_sync_under_way_and_notes_its_failure(world: SyncWorld) -> None:
@@ -252,7 +252,7 @@ def test_close_waits_for_the_sync_under_way_and_notes_its_failure(world: SyncWor
     world.system.loop.run()
     first.syncer.close()
     first.log.close()
-    assert second.log.synced_end == 2
+    assert second.log.synced_end_offset == 2
     assert not world.disk.exists("/data/orders-0/clean-shutdown")
     with pytest.raises(StorageError, match="a sync failed here"):
         open_log(world.disk, Path("/data/orders-0"))
@@ -275,8 +275,8 @@ class HangingFiles(Files):
         self._paths[fd] = path
         return fd
 
-    def duplicate(self, fd: int) -> int:
-        own = super().duplicate(fd)
+    def duplicate_descriptor(self, fd: int) -> int:
+        own = super().duplicate_descriptor(fd)
         self._paths[own] = self._paths[fd]
         return own
 
@@ -310,7 +310,7 @@ def test_a_sync_that_hangs_holds_up_no_other_log(tmp_path: Path, monkeypatch: py
             await asyncio.wait_for(told[2].wait(), 60)
             told[1].clear()
             told[2].clear()
-        assert files.hangs.wait(60) and not told[0].is_set() and logs[0].synced_end == 0
+        assert files.hangs.wait(60) and not told[0].is_set() and logs[0].synced_end_offset == 0
         files.go.set()
         await asyncio.wait_for(told[0].wait(), 60)
         for syncer, log in zip(syncers, logs, strict=True):
@@ -326,11 +326,11 @@ def test_a_sync_is_overdue_while_it_hangs() -> None:
     world.system.loop.now = 100.0
     replica.produce()
     world.system.loop.run()
-    assert replica.syncer.sync_in_progress and not replica.syncer.overdue
+    assert replica.syncer.sync_in_progress and not replica.syncer.is_sync_overdue
     world.system.loop.now += 11
-    assert replica.syncer.overdue
+    assert replica.syncer.is_sync_overdue
     world.go_on()
-    assert not replica.syncer.overdue
+    assert not replica.syncer.is_sync_overdue
 
 
 def _syncer(log: Log, system: System, syncs: SharedSyncs, done: Callable[[], None]) -> LogSyncer:

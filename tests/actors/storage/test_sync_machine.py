@@ -37,7 +37,7 @@ def list_events(machine: SyncMachine) -> Iterator[str]:
     if machine.is_syncing():
         yield from ("on_synced fits has_spent_links has_closed_segments", "on_sync_failed")
     if machine.phase is Phase.ENTRY_RUNS and machine.life is Life.SERVING:
-        yield "on_entry_unwritten"
+        yield "on_entry_write_failed"
     if machine.renewal is Renewal.QUEUED:
         yield "begin_renewal in_journal is_clean"
     if machine.is_renewing():

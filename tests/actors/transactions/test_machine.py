@@ -88,7 +88,7 @@ class World:
 
     def ask(self, *requests: states.Request) -> list[Any]:
         for request in requests:
-            self.effects += self.machine.handle(None, request, 0)
+            self.effects += self.machine.handle_request(None, request, 0)
         return self.commit()
 
     def mark(self) -> list[Any]:
@@ -114,7 +114,7 @@ def brief(answer: m.Message) -> Any:
 def test_no_answer_and_no_marker_leaves_before_its_record_is_committed() -> None:
     world = World()
     for request in (enlist(0, B), enlist(0, B, add=False), end(0)):
-        world.effects += world.machine.handle(None, request, 0)
+        world.effects += world.machine.handle_request(None, request, 0)
     assert {type(effect) for effect in world.effects} == {Write}
     world.effects += world.machine.on_records_committed(world.machine.made - 1)
     assert [type(effect) for effect in world.effects if not isinstance(effect, Write)] == [Answer, Answer]
@@ -137,7 +137,7 @@ def test_a_coordinator_that_cannot_commit_gives_no_answer_that_may_be_outdated()
     world, verify = World(), enlist(0, A, add=False)
 
     def answers_at_once(request: states.Request) -> bool:
-        world.effects += world.machine.handle(None, request, 0)
+        world.effects += world.machine.handle_request(None, request, 0)
         at_once = any(isinstance(effect, Answer) for effect in world.effects)
         assert len(world.commit()) == 1
         return at_once
@@ -257,10 +257,10 @@ def test_ids_expire_and_transactions_time_out_some_at_a_time_and_the_earliest_fi
             str(at), Transaction(producer_id=at, epoch=0, timeout_ms=1, state=state, started_ms=at, updated_ms=at)
         )
     for done in (EXPIRING, 2 * EXPIRING):
-        assert machine.has_deadlines(2**50)
+        assert machine.has_deadline_before(2**50)
         written = [int(effect.transactional_id) for effect in machine.on_timer(2**50) if isinstance(effect, Write)]
         assert written == list(range(done - EXPIRING, done))
-    assert not machine.has_deadlines(2**50)
+    assert not machine.has_deadline_before(2**50)
 
 
 YEAR_MS = 365 * 86_400_000
@@ -277,7 +277,7 @@ def test_a_transaction_that_began_in_the_future_times_out_from_the_correction(ah
     world = World()
     world.ask(end(0))
     world.mark()
-    world.effects += world.machine.handle(None, enlist(0, A), ahead_ms)
+    world.effects += world.machine.handle_request(None, enlist(0, A), ahead_ms)
     world.commit()
     for now_ms in (100, 99 + TIMEOUT_MS, 100 + TIMEOUT_MS):
         assert world.machine.transactions["x"].state == states.ONGOING

@@ -10,7 +10,7 @@ def test_further_markers_wait_for_answers_but_not_for_a_leader_that_fails():
     timers, lanes = [], Mock()
     loop = Mock(call_later=lambda delay, *timer: timers.append(timer))
     mark = Mock(transactional_id="t", transaction=Mock(partitions=[("orders", number) for number in range(1_000)]))
-    Markers(loop, Mock(applied=0), lanes, 1, Mock()).write(mark)
+    Markers(loop, Mock(applied_offset=0), lanes, 1, Mock()).start_writing_markers(mark)
 
     def sent_after_a_while():
         for _ in range(100):
@@ -25,13 +25,13 @@ def test_further_markers_wait_for_answers_but_not_for_a_leader_that_fails():
 
 
 def test_a_topic_that_is_newer_than_the_metadata_gets_its_marker_later():
-    timers, lanes, topics = [], Mock(), Mock(applied=6, image=Mock(topic=lambda name: None))
+    timers, lanes, topics = [], Mock(), Mock(applied_offset=6, image=Mock(topic=lambda name: None))
     loop = Mock(call_later=lambda delay, *timer: timers.append(timer))
     markers = Markers(loop, topics, lanes, 1, Mock())
     markers.metadata_needed = 7
-    markers.write(Mock(transactional_id="t", transaction=Mock(partitions=[("new", 0)])))
+    markers.start_writing_markers(Mock(transactional_id="t", transaction=Mock(partitions=[("new", 0)])))
     assert not loop.call_soon.called, "the transaction has ended without its marker"
-    topics.applied, topics.image = 7, Mock()
+    topics.applied_offset, topics.image = 7, Mock()
     call, *arguments = timers.pop()
     call(*arguments)
     assert lanes.call.call_count == 1

@@ -8,12 +8,12 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.leaps import ID_LEAP
-from logeion.actors.rules.producer_ids import LOWEST_ID, first_id
+from logeion.actors.rules.producer_ids import LOWEST_ID, first_producer_id
 from logeion.actors.transactions import states
 from logeion.wire.errors import InvalidProducerIdMappingError, ProducerFencedError
 
 OLD = states.Transaction(producer_id=7, epoch=3, timeout_ms=1)
-SPARE = first_id("here")
+SPARE = first_producer_id("here")
 
 
 def init(spare_id, producer_id=-1, epoch=-1):
@@ -23,13 +23,13 @@ def init(spare_id, producer_id=-1, epoch=-1):
 
 
 def test_clusters_count_far_from_kafka_and_from_each_other_and_stay_exact_in_json():
-    firsts = sorted(first_id(f"cluster-{number}") for number in range(100))
+    firsts = sorted(first_producer_id(f"cluster-{number}") for number in range(100))
     assert firsts[0] >= LOWEST_ID and firsts[-1] + 1000 * ID_LEAP < 2**53
     assert min(later - earlier for earlier, later in pairwise(firsts)) > ID_LEAP
 
 
 def test_a_clusters_first_id_is_the_same_in_each_release():
-    assert first_id("here") == 3_818_950_019_886_489
+    assert first_producer_id("here") == 3_818_950_019_886_489
 
 
 def test_a_new_producer_replaces_the_id_of_an_earlier_release_once_and_fences_the_old_one():
@@ -39,11 +39,11 @@ def test_a_new_producer_replaces_the_id_of_an_earlier_release_once_and_fences_th
     assert again.next_id_and_epoch == (SPARE, 1)
     for known in (renumbered, again):
         with pytest.raises(ProducerFencedError):
-            states.check_producer(known, init(-1, 7, 3))
+            states.require_current_producer(known, init(-1, 7, 3))
         with pytest.raises(ProducerFencedError):
             states.check_init_producer_id(known, init(SPARE + 2, 7, 3))
         with pytest.raises(InvalidProducerIdMappingError):
-            states.check_producer(known, init(-1, 8, 3))
+            states.require_current_producer(known, init(-1, 8, 3))
 
 
 def test_a_running_producer_that_misses_its_new_id_may_ask_again():

@@ -120,7 +120,7 @@ def test_who_is_not_there_is_not_killed(tmp_path: Path, hung_s: float) -> None:
     now = 0.0
     while now < 60.0:
         now += min(hangs.ms_until_next_check(now), 10_000) / 1000
-        assert not hangs.check_processes(set(), now)
+        assert not hangs.check_for_hung_processes(set(), now)
     hangs.close()
 
 

@@ -26,7 +26,8 @@ def test_the_command_is_taken_as_it_was_given(monkeypatch: pytest.MonkeyPatch) -
     """What ``up`` makes of the proposed command is what it was proposed for."""
     seen: list[tuple[Options, int]] = []
     monkeypatch.setattr(
-        "logeion.actors.tree.several_nodes.run", lambda options, count, *_, **__: seen.append((options, count)) or 0
+        "logeion.actors.tree.several_nodes.run_nodes",
+        lambda options, count, *_, **__: seen.append((options, count)) or 0,
     )
     flags = ["-n", "3", "--port", "5", "--admin-port", "0", "--data", "a b", "--advertise", "h:1", "--ready-file", "r"]
     CliRunner().invoke(root, ["up", *flags])

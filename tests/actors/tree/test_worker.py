@@ -15,7 +15,7 @@ from logeion.actors.messages import ActorExited, ActorsListed, Message, MoveLead
 from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.runtime import resident as module
 from logeion.actors.runtime.companion import CompanionShell
-from logeion.actors.runtime.shell import Shell, shell_class
+from logeion.actors.runtime.shell import Shell, load_shell_class
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
@@ -60,7 +60,7 @@ async def test_a_new_node_hears_which_incarnations_were_used(tmp_path: Path, mon
         def tell(self, message: Message) -> None:
             self.said.append(message)
 
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Quiet)
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Quiet)
     worker = worker_in(tmp_path)
     for incarnation in (7, 5):
         worker.dispatch(None, 0, StopActor(actor=start(worker, incarnation), incarnation=incarnation, force=True))
@@ -83,7 +83,7 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
             begun.set()
             await self.loop.run_in_executor(self.system.create_executor(1, "recovery"), may_end.wait, 10)
 
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Recovering)
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Recovering)
     monkeypatch.setattr(module, "HUNG_S", 0.0)
     loop = asyncio.get_running_loop()
     failures: list[object] = []
@@ -105,7 +105,7 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
 async def test_the_followers_of_a_worker_share_one_finder(tmp_path, monkeypatch):
     finders = asyncio.Queue()
 
-    class Follower(shell_class("replica")):
+    class Follower(load_shell_class("replica")):
         tells_node = False
 
         async def start(self):
@@ -126,7 +126,7 @@ async def test_a_planned_stop_makes_no_start_a_failure(tmp_path, monkeypatch, ca
         async def start(self):
             raise RefusedError(6, "this leader has resigned")
 
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Overtaken)
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Overtaken)
     worker, said = worker_in(tmp_path), asyncio.Queue()
     worker.node_lane = SimpleNamespace(
         tell=lambda message: isinstance(message, ActorExited) and said.put_nowait(message.status)
@@ -152,7 +152,7 @@ async def test_only_the_incarnation_that_node_names_moves(tmp_path, monkeypatch)
         def move_to_other_worker(self):
             moved.put_nowait(self.spec.incarnation)
 
-    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Leader)
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Leader)
     worker = worker_in(tmp_path)
     first, second = start(worker, 1), start(worker, 2)
     await serving.wait()

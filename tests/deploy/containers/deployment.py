@@ -58,7 +58,7 @@ class Deployment:
     def client_settings(self) -> dict[str, Any]:
         """The settings of a client inside Kubernetes, with the manual's bootstrap server."""
         secure = (profile := self.folder / "admin.properties").exists()
-        settings = dict(profiles.load(str(profile)).properties) if secure else {}
+        settings = dict(profiles.load_profile(str(profile)).properties) if secure else {}
         settings.pop("admin.token", None)
         service = f"logeion-nodes.{self.namespace}.svc.cluster.local"
         return settings | {"bootstrap.servers": f"{service}:{9093 if secure else 9092}"}

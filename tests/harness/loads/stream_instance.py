@@ -122,7 +122,9 @@ class Holds:
         self._offsets: dict[str, int] = {}
         for step in COMMIT_STEPS:
             self._wrap(Runtime, step, lambda step=step: self._before(step), lambda step=step: self._after(step))
-        self._wrap(Store, "write", lambda: None, lambda: self._reach(IN_SAVE if self._saving else IN_RESTORE))
+        self._wrap(
+            Store, "write_rows_and_offsets", lambda: None, lambda: self._reach(IN_SAVE if self._saving else IN_RESTORE)
+        )
         threading.Thread(target=self._listen, daemon=True).start()
 
     def _wrap(self, kind: type, name: str, before: Callable[[], None], after: Callable[[], None]) -> None:

@@ -184,7 +184,7 @@ class Load:
 
     async def _committed(self, group: str) -> dict[TopicPartition, int]:
         wanted = [TopicPartition(self.input, number) for number in range(PARTITIONS)]
-        found = await self._offsets.committed(group, wanted, stable=True)
+        found = await self._offsets.fetch_offsets_with_metadata(group, wanted, stable=True)
         return {tp: found[tp].offset if tp in found else 0 for tp in wanted}
 
     async def _read(self, proc: int, ends: dict[int, int]) -> set[tuple[int, int]]:

@@ -232,7 +232,7 @@ class ClassicMember(MemberBase):
         names = sorted(member.member_id for member in members)
         held: dict[int, tuple[int, str]] = {}
         for member in members:
-            subscription = consumer_protocol.read_subscription(member.metadata)
+            subscription = consumer_protocol.decode_subscription(member.metadata)
             for _, partition in subscription.owned:
                 held[partition] = max(held.get(partition, (-1, "")), (subscription.generation, member.member_id))
         given: dict[str, list[tuple[str, int]]] = {name: [] for name in names}
@@ -240,7 +240,7 @@ class ClassicMember(MemberBase):
             owner = names[partition % len(names)]
             if held.get(partition, (-1, owner))[1] == owner:
                 given[owner].append((self.world.topic, partition))
-        return {name: consumer_protocol.write_assignment(3, partitions) for name, partitions in given.items()}
+        return {name: consumer_protocol.encode_assignment(3, partitions) for name, partitions in given.items()}
 
     def reset(self) -> None:
         self.member_id, self.epoch, self.owned = "", -1, set()
@@ -260,7 +260,9 @@ class ClassicMember(MemberBase):
             if this != self.round:
                 return
             if isinstance(answer, m.GroupSynced) and answer.code == 0:
-                wanted = {partition for _, partition in consumer_protocol.read_assignment(answer.assignment).partitions}
+                wanted = {
+                    partition for _, partition in consumer_protocol.decode_assignment(answer.assignment).partitions
+                }
                 self.world.check_exclusive(self, wanted - self.owned)
                 lost = claimed - wanted
                 self.take(wanted, lambda: None)

@@ -192,7 +192,7 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
     goes on as if both agreed."""
     cut, fetch, out_of_range = (
         ReplicaMachine._truncate_diverged,
-        ReplicaMachine._fetch,
+        ReplicaMachine._fetch_if_ready,
         ReplicaMachine._on_offset_out_of_range,
     )
 
@@ -218,12 +218,12 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(ReplicaMachine, "_truncate_diverged", diverged)
     patch.setattr(ReplicaMachine, "_on_offset_out_of_range", waiting)
-    patch.setattr(ReplicaMachine, "_fetch", trusting)
+    patch.setattr(ReplicaMachine, "_fetch_if_ready", trusting)
 
 
 def suffix_unseen(patch: pytest.MonkeyPatch) -> None:
     """A leader takes a follower's log for its own as long as it is not longer, whatever its epochs are."""
-    patch.setattr(FollowerTracker, "_epoch_end", lambda self, asked: (asked, self._offsets.end))
+    patch.setattr(FollowerTracker, "_end_offset_for_epoch", lambda self, asked: (asked, self._offsets.end))
 
 
 def watermark_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -237,7 +237,7 @@ def empties_log(patch: pytest.MonkeyPatch) -> None:
 
     def open_log(self: ReplicaShell) -> Log:
         log = honest(self)
-        log.reset(log.high_watermark)
+        log.clear_and_start_at(log.high_watermark)
         return log
 
     patch.setattr(ReplicaShell, "open_log", open_log)
@@ -282,7 +282,7 @@ def eligible_passed_over(patch: pytest.MonkeyPatch) -> None:
 
     def elect(image: MetadataImage, leader: int, *rest: Any) -> tuple[int, str]:
         isr, elr, barred, _preferred, last_resort = rest
-        others = [node for node in last_resort if node not in (*elr, *barred) and image.is_eligible(node)]
+        others = [node for node in last_resort if node not in (*elr, *barred) and image.is_eligible_for_isr(node)]
         return (others[0], "unclean") if others and not isr else honest(image, leader, *rest)
 
     patch.setattr(elections, "_elect_leader", elect)
@@ -328,7 +328,7 @@ def commit_by_count(patch: pytest.MonkeyPatch) -> None:
 
     def by_count(voter: Any, leader: Any) -> int:
         log = voter.log
-        ends = [log.end if peer == voter.me else leader.progress[peer].match for peer in log.voters]
+        ends = [log.end_offset if peer == voter.me else leader.progress[peer].match for peer in log.voters]
         return sorted(ends, reverse=True)[len(ends) // 2]
 
     patch.setattr(raft_leader, "committable_offset", by_count)
@@ -344,7 +344,7 @@ def truncate_committed(patch: pytest.MonkeyPatch) -> None:
         out.writes.append(TruncateLog(end))
 
     def trusting(voter: Any, entries: list[Any], out: Any) -> None:
-        if entries and entries[0].offset < voter.log.end:
+        if entries and entries[0].offset < voter.log.end_offset:
             cut(voter, entries[0].offset, out)
         voter.log.append(entries)
         if entries:
@@ -372,7 +372,7 @@ def producers_kept(patch: pytest.MonkeyPatch) -> None:
     honest = Log.truncate
 
     def truncate(self: Log, offset: int) -> None:
-        before = self.producers
+        before = self.producer_states
         honest(self, offset)
         self.producer_state.producers = before
 
@@ -395,7 +395,7 @@ def sync_retried(patch: pytest.MonkeyPatch) -> None:
                 except OSError:
                     pass
         finally:
-            self.discard()
+            self.close_without_sync()
 
     patch.setattr(SyncHandle, "run", run)
 
@@ -431,18 +431,18 @@ def journal_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 def second_entry_dropped(patch: pytest.MonkeyPatch) -> None:
     """Of the logs that share a sync, only the first gets its entry into the journal."""
-    honest = Journal.write
-    patch.setattr(Journal, "write", lambda self, entries: honest(self, entries[:1]))
+    honest = Journal.append_entries
+    patch.setattr(Journal, "append_entries", lambda self, entries: honest(self, entries[:1]))
 
 
 def journal_failure_ignored(patch: pytest.MonkeyPatch) -> None:
     """A failed sync of the journal counts like one that has succeeded."""
-    honest = JournalSyncs._sync
+    honest = JournalSyncs._sync_journal
 
     def sync(self: JournalSyncs, journal: Journal) -> None:
         honest(self, journal)
 
-    patch.setattr(JournalSyncs, "_sync", sync)
+    patch.setattr(JournalSyncs, "_sync_journal", sync)
 
 
 def link_removed_early(patch: pytest.MonkeyPatch) -> None:
@@ -511,12 +511,12 @@ def success_without_answer(patch: pytest.MonkeyPatch) -> None:
 
 def read_to_the_end(patch: pytest.MonkeyPatch) -> None:
     """A fetch is answered with what the file has, also above the watermark."""
-    honest = LogView.slice
+    honest = LogView.locate_batches
 
     def slice_(self: LogView, offset: int, max_bytes: int, **bounds: int) -> Any:
         return honest(self, offset, max_bytes, **{**bounds, "end_position": 1 << 40})
 
-    patch.setattr(LogView, "slice", slice_)
+    patch.setattr(LogView, "locate_batches", slice_)
 
 
 def never_confirmed(patch: pytest.MonkeyPatch) -> None:
@@ -525,7 +525,7 @@ def never_confirmed(patch: pytest.MonkeyPatch) -> None:
     async def confirm(self: Confirmation, timeout_s: float, *, began: float | None = None) -> bool:
         return True
 
-    patch.setattr(Confirmation, "confirm", confirm)
+    patch.setattr(Confirmation, "wait_for_confirmation", confirm)
 
 
 def not_looked(patch: pytest.MonkeyPatch) -> None:
@@ -562,7 +562,7 @@ def never_rung(patch: pytest.MonkeyPatch) -> None:
 
 def deferred_believed(patch: pytest.MonkeyPatch) -> None:
     """A gateway takes a deferred state file for all that is committed."""
-    patch.setattr(StateReader, "deferred", False)
+    patch.setattr(StateReader, "is_marked_outdated", False)
 
 
 def deferred_for_two(patch: pytest.MonkeyPatch) -> None:
@@ -572,7 +572,7 @@ def deferred_for_two(patch: pytest.MonkeyPatch) -> None:
 
 def never_woken(patch: pytest.MonkeyPatch) -> None:
     """A partition that sleeps in a fetch session is not woken by its source."""
-    honest = FetchSource.wake_all
+    honest = FetchSource.wake_all_waiters
 
     def wake_all(self: FetchSource) -> None:
         sessions = {
@@ -581,7 +581,7 @@ def never_woken(patch: pytest.MonkeyPatch) -> None:
         honest(self)
         self.waiters.update(sessions)
 
-    patch.setattr(FetchSource, "wake_all", wake_all)
+    patch.setattr(FetchSource, "wake_all_waiters", wake_all)
 
 
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:
@@ -596,7 +596,7 @@ def lease_outlives_lanes(patch: pytest.MonkeyPatch) -> None:
 
 def out_of_range_by_lease(patch: pytest.MonkeyPatch) -> None:
     """A gateway answers OFFSET_OUT_OF_RANGE without a new confirmation."""
-    patch.setattr(Confirmation, "is_fresh", Confirmation.has_held_since)
+    patch.setattr(Confirmation, "is_confirmed_since", Confirmation.has_held_since)
 
 
 def stale_answers(patch: pytest.MonkeyPatch) -> None:
@@ -614,15 +614,15 @@ def stale_answers(patch: pytest.MonkeyPatch) -> None:
 
 def late_append(patch: pytest.MonkeyPatch) -> None:
     """Whoever had a session once may append for ever."""
-    honest = Machine._append_error
+    honest = Machine._append_rejection_error
 
     def objection(self: Machine, item: Mail) -> Any:
         item.writer = ""
         return honest(self, item)
 
-    patch.setattr(Machine, "_append_error", objection)
+    patch.setattr(Machine, "_append_rejection_error", objection)
 
 
 def old_generation(patch: pytest.MonkeyPatch) -> None:
     """A member's commit is taken whatever generation it is of."""
-    patch.setattr(ClassicGroup, "check_commit", lambda self, *_: 0)
+    patch.setattr(ClassicGroup, "validate_offset_commit", lambda self, *_: 0)

@@ -18,7 +18,7 @@ from logeion.actors.storage.tail import Tail
 
 def commit_after_fencing(patch: pytest.MonkeyPatch) -> None:
     """A member's commit is taken whatever member epoch it is of (KIP-848)."""
-    patch.setattr(ConsumerGroup, "check_commit", lambda self, *_: 0)
+    patch.setattr(ConsumerGroup, "validate_offset_commit", lambda self, *_: 0)
 
 
 def index_to_watermark(patch: pytest.MonkeyPatch) -> None:
@@ -46,7 +46,7 @@ def given_early(patch: pytest.MonkeyPatch) -> None:
         member.owned = set(self.targets.get(member.member_id, set()))
         member.previous_epoch, member.epoch = member.epoch, self.assignment_epoch
 
-    patch.setattr(ConsumerGroup, "_reconcile", reconcile)
+    patch.setattr(ConsumerGroup, "_reconcile_assignment", reconcile)
 
 
 def generation_kept_back(patch: pytest.MonkeyPatch) -> None:
@@ -62,7 +62,7 @@ def generation_kept_back(patch: pytest.MonkeyPatch) -> None:
 
 def answers_first(patch: pytest.MonkeyPatch) -> None:
     """A Coordinator answers before what it has decided is committed."""
-    honest = GroupService.apply_step
+    honest = GroupService.append_records_and_reply
 
     def follow(self: GroupService, step: Step) -> None:
         replies, step.replies = step.replies, []
@@ -70,7 +70,7 @@ def answers_first(patch: pytest.MonkeyPatch) -> None:
             self._send_reply(token, reply)
         honest(self, step)
 
-    patch.setattr(GroupService, "apply_step", follow)
+    patch.setattr(GroupService, "append_records_and_reply", follow)
 
 
 def commit_not_logged(patch: pytest.MonkeyPatch) -> None:
@@ -80,5 +80,5 @@ def commit_not_logged(patch: pytest.MonkeyPatch) -> None:
 
 def assignments_forgotten(patch: pytest.MonkeyPatch) -> None:
     """A group that changes its protocol forgets what its classic members hold."""
-    patch.setattr(migration, "read_assignment", lambda data: Assignment([]))
-    patch.setattr(migration, "read_subscription", lambda data: Subscription(0, ["t"]))
+    patch.setattr(migration, "decode_assignment", lambda data: Assignment([]))
+    patch.setattr(migration, "decode_subscription", lambda data: Subscription(0, ["t"]))

@@ -21,7 +21,7 @@ from logeion.wire.copies import MARK
 
 def producer_ids_from_zero(patch: pytest.MonkeyPatch) -> None:
     """This cluster counts its producer ids from 0, as its source does."""
-    patch.setattr("logeion.actors.gateway.transactions.producer_ids.first_id", lambda cluster_id: 0)
+    patch.setattr("logeion.actors.gateway.transactions.producer_ids.first_producer_id", lambda cluster_id: 0)
 
 
 def source_producer_ids_kept(patch: pytest.MonkeyPatch) -> None:
@@ -46,7 +46,7 @@ def copy_is_writable(patch: pytest.MonkeyPatch) -> None:
     def write(log: Any, writer: Any, topic: str, mail: list[Any], now_ms: int) -> Any:
         if any(isinstance(item.batch, copies.Copy) for item in mail):
             return copies.write_to_mirrored_log(log, writer, topic, mail, now_ms)
-        return writer.write(mail, now_ms)
+        return writer.append_batches(mail, now_ms)
 
     patch.setattr(leader, "write_to_mirrored_log", write)
 
@@ -93,13 +93,13 @@ def fetch_by_name_believed(patch: pytest.MonkeyPatch) -> None:
 
 def unread_records_skipped(patch: pytest.MonkeyPatch) -> None:
     """The copy goes on at the source's new start, as a consumer does that resets its offset."""
-    patch.setattr(Copy, "_is_new", True)
+    patch.setattr(Copy, "_has_never_had_records", True)
     skip_leaves_a_hole(patch)
 
 
 def first_copy_stops_at_a_deletion(patch: pytest.MonkeyPatch) -> None:
     """The source's retention stops a copy that has not caught up yet."""
-    patch.setattr(Copy, "_may_skip", property(lambda self: self.assigned.follow_start))
+    patch.setattr(Copy, "_may_skip_deleted_records", property(lambda self: self.assigned.follow_start))
 
 
 def first_copy_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -125,7 +125,7 @@ def skipped_markers_not_replaced(patch: pytest.MonkeyPatch) -> None:
 
 def finished_copy_skips(patch: pytest.MonkeyPatch) -> None:
     """A copy that had caught up deletes its records too, once the source's start has passed it."""
-    patch.setattr(Copy, "_may_skip", True)
+    patch.setattr(Copy, "_may_skip_deleted_records", True)
 
 
 def source_deletions_followed(patch: pytest.MonkeyPatch) -> None:
@@ -140,7 +140,7 @@ def deleted_beginning_kept(patch: pytest.MonkeyPatch) -> None:
 
 def expired_tombstones_unseen(patch: pytest.MonkeyPatch) -> None:
     """Each gap counts as harmless, however long the copy was behind."""
-    patch.setattr(Copy, "_may_lack_deletions", lambda *_: False)
+    patch.setattr(Copy, "_may_have_missed_tombstones", lambda *_: False)
 
 
 # Groups and settings

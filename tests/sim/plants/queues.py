@@ -25,15 +25,15 @@ from logeion.wire.errors import InvalidRecordStateError
 
 def confirmed_unstored(patch: pytest.MonkeyPatch) -> None:
     """An acknowledgement is confirmed before its write is durable."""
-    honest = QueueShell._acknowledge
+    honest = QueueShell._apply_acknowledgements
 
     def acknowledge(self: QueueShell, *arguments: Any) -> None:
         with pytest.MonkeyPatch.context() as hasty:
             if self.machine is not None:
-                hasty.setattr(self.writer, "when_stored", lambda done: done(True))
+                hasty.setattr(self.writer, "call_when_stored", lambda done: done(True))
             honest(self, *arguments)
 
-    patch.setattr(QueueShell, "_acknowledge", acknowledge)
+    patch.setattr(QueueShell, "_apply_acknowledgements", acknowledge)
 
 
 def renewal_ignored(patch: pytest.MonkeyPatch) -> None:
@@ -59,13 +59,13 @@ def any_member_acknowledges(patch: pytest.MonkeyPatch) -> None:
 
 def ended_lock_confirmed(patch: pytest.MonkeyPatch) -> None:
     """The lock of an earlier Queue can be acknowledged, once its record lies below the start offset."""
-    honest = QueueMachine.acknowledge
+    honest = QueueMachine.apply_acknowledgements
 
     def acknowledge(self: QueueMachine, message: m.Acknowledge, now_ms: int) -> None:
         if any(last >= self.start_offset for _, last, _ in message.ranges):
             honest(self, message, now_ms)
 
-    patch.setattr(QueueMachine, "acknowledge", acknowledge)
+    patch.setattr(QueueMachine, "apply_acknowledgements", acknowledge)
 
 
 def lease_without_end(patch: pytest.MonkeyPatch) -> None:
@@ -75,7 +75,7 @@ def lease_without_end(patch: pytest.MonkeyPatch) -> None:
 
 def archived_before_the_letter(patch: pytest.MonkeyPatch) -> None:
     """A dead record is finished while its letter is still on its way."""
-    honest = DeadLetters._write_letters
+    honest = DeadLetters._append_dead_letters
 
     async def write(self: DeadLetters, wanted: dict[int, Run]) -> int:
         for offset in wanted:
@@ -83,7 +83,7 @@ def archived_before_the_letter(patch: pytest.MonkeyPatch) -> None:
         self._on_archived()
         return await honest(self, wanted)
 
-    patch.setattr(DeadLetters, "_write_letters", write)
+    patch.setattr(DeadLetters, "_append_dead_letters", write)
 
 
 def delay_not_stored(patch: pytest.MonkeyPatch) -> None:
@@ -104,9 +104,9 @@ def unsent_attempt_counts(patch: pytest.MonkeyPatch) -> None:
         for first, last, count in ranges:
             for run in list(self.locked.iter_range(first, last)):
                 if (run.member, run.count) == (member, count):
-                    self._release(self.locked.pop_range(run.first, run.last), 0)
+                    self._redeliver_or_mark_dead(self.locked.pop_range(run.first, run.last), 0)
 
-    patch.setattr(QueueMachine, "return_unsent", return_unsent)
+    patch.setattr(QueueMachine, "return_unsent_records", return_unsent)
 
 
 # The gateway
@@ -128,23 +128,23 @@ def start_fixed_late(patch: pytest.MonkeyPatch) -> None:
 
 def locked_counts_as_finished(patch: pytest.MonkeyPatch) -> None:
     """The records between two stored ranges are not delivered again, as once in Kafka (kafka#18696)."""
-    honest = Account.update
+    honest = Account.apply_progress_changes
 
     def update(self: Account, changes: m.QueueProgress) -> None:
         self.end = changes.end
         honest(self, changes)
 
-    patch.setattr(Account, "update", update)
+    patch.setattr(Account, "apply_progress_changes", update)
 
 
 def old_queue_writes(patch: pytest.MonkeyPatch) -> None:
     """The Queue of an old leader epoch may open the progress again."""
-    honest = Ledger.open_writer
+    honest = Ledger.open_writer_session
 
     def opened(self: Ledger, lane: Any, queue: m.Hello, message: m.OpenProgress) -> Step:
         return honest(self, lane, replace(queue, epoch=2**30, incarnation=0), message)
 
-    patch.setattr(Ledger, "open_writer", opened)
+    patch.setattr(Ledger, "open_writer_session", opened)
 
 
 def cut_without_snapshots(patch: pytest.MonkeyPatch) -> None:

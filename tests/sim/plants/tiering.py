@@ -33,7 +33,7 @@ from tests.sim.world.bucket import Bucket
 def upload_not_read_back(patch: pytest.MonkeyPatch) -> None:
     """An object counts as soon as the store has answered."""
 
-    patch.setattr(Uploader, "_verify", AsyncMock())
+    patch.setattr(Uploader, "_verify_by_reading_back", AsyncMock())
 
 
 def read_needs_a_claim(patch: pytest.MonkeyPatch) -> None:
@@ -63,7 +63,7 @@ def old_leader_claims(patch: pytest.MonkeyPatch) -> None:
 
 def histories_not_compared(patch: pytest.MonkeyPatch) -> None:
     """A claim compares only the ends of the manifest and the log."""
-    patch.setattr(machine, "common_history_end", lambda manifest, local: min(manifest.remote_end, local.end))
+    patch.setattr(machine, "common_history_end", lambda manifest, local: min(manifest.remote_end_offset, local.end))
     patch.setattr(fingerprints, "_has_batch_with_crc", lambda *_: True)
 
 
@@ -97,8 +97,10 @@ def local_start_taken_for_log_start(patch: pytest.MonkeyPatch) -> None:
 
 def remote_producers_forgotten(patch: pytest.MonkeyPatch) -> None:
     """A new replica begins at the remote end without the producers' state."""
-    honest, empty = Log.reset_to_remote, {"snapshot": ProducerStates().encode_snapshot()}
-    patch.setattr(Log, "reset_to_remote", lambda self, offset, **state: honest(self, offset, **state | empty))
+    honest, empty = Log.clear_and_start_at_remote_end, {"snapshot": ProducerStates().encode_snapshot()}
+    patch.setattr(
+        Log, "clear_and_start_at_remote_end", lambda self, offset, **state: honest(self, offset, **state | empty)
+    )
 
 
 # Readers
@@ -106,9 +108,11 @@ def remote_producers_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 def download_not_checked(patch: pytest.MonkeyPatch) -> None:
     """Of a chunk only the size is compared."""
-    honest = Ref.matches
+    honest = Ref.matches_size_and_checksum
     patch.setattr(
-        Ref, "matches", lambda self, data: len(data) == self.size if self.name.endswith(CHUNK) else honest(self, data)
+        Ref,
+        "matches_size_and_checksum",
+        lambda self, data: len(data) == self.size if self.name.endswith(CHUNK) else honest(self, data),
     )
 
 
@@ -132,7 +136,7 @@ def follower_serves_to_its_end(patch: pytest.MonkeyPatch) -> None:
     honest = readers.follower_log_state
 
     def state_of(log: Log, epoch: int) -> Any:
-        segment, position = log.position_of(log.end_offset)
+        segment, position = log.segment_and_position_of(log.end_offset)
         return replace(honest(log, epoch), high_watermark=log.end_offset, segment=segment, position=position)
 
     patch.setattr(readers, "follower_log_state", state_of)

@@ -124,7 +124,7 @@ def aborts_truncated(patch: pytest.MonkeyPatch) -> None:
         cuts = offset < self.end_offset
         honest(self, offset)
         if cuts:
-            self.aborts.rewrite_from(self.active_segment.base, [])
+            self.aborted_transactions.rewrite_entries_from(self.active_segment.base, [])
 
     patch.setattr(Log, "truncate", truncate)
 

@@ -24,7 +24,7 @@ def old_set_counts(patch: pytest.MonkeyPatch) -> None:
     def committable(voter: Any, leader: Any) -> int:
         log = voter.log
         voters = log.voters_at(voter.committed)
-        known = {peer: progress.match for peer, progress in leader.progress.items()} | {voter.me: log.end}
+        known = {peer: progress.match for peer, progress in leader.progress.items()} | {voter.me: log.end_offset}
         end = sorted((known.get(peer, 0) for peer in voters), reverse=True)[len(voters) // 2]
         return end if log.term_at(end) == voter.term else voter.committed
 
@@ -66,7 +66,7 @@ def removed_counts(patch: pytest.MonkeyPatch) -> None:
 
     def committable(voter: Any, leader: Any) -> int:
         log = voter.log
-        known = {peer: progress.match for peer, progress in leader.progress.items()} | {voter.me: log.end}
+        known = {peer: progress.match for peer, progress in leader.progress.items()} | {voter.me: log.end_offset}
         ends = sorted((known.get(peer, 0) for peer in {*log.voters, *log.previous_voters}), reverse=True)
         end = ends[len(log.voters) // 2]
         return end if log.term_at(end) == voter.term else voter.committed
@@ -101,7 +101,7 @@ def remembers_nothing_lost(patch: pytest.MonkeyPatch) -> None:
 
 def commits_alone(patch: pytest.MonkeyPatch) -> None:
     """A leader commits what only its own log has."""
-    patch.setattr(raft_leader, "committable_offset", lambda voter, leader: voter.log.end)
+    patch.setattr(raft_leader, "committable_offset", lambda voter, leader: voter.log.end_offset)
 
 
 def blind_pre_vote(patch: pytest.MonkeyPatch) -> None:

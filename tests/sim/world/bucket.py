@@ -18,7 +18,7 @@ from logeion.tiering.stores import (
     MissingObjectError,
     Stored,
     StoreError,
-    check_key,
+    validate_object_key,
 )
 
 if TYPE_CHECKING:
@@ -106,24 +106,24 @@ class SimStore:
         self._bucket, self._process, self._chance = bucket, process, bucket.engine.random
 
     async def get(self, key: str, *, bytes_max: int = OBJECT_BYTES_MAX) -> Stored:
-        fate = self._fate("get", check_key(key))
+        fate = self._fate("get", validate_object_key(key))
         data, version = await self._request(fate, partial(self._bucket.get, key))
         if len(data) > bytes_max:
             raise StoreError(f"{key} has more than {bytes_max} bytes")
         return Stored(self._damaged(data) if fate == DAMAGED and data else data, version)
 
     async def put(self, key: str, data: bytes) -> None:
-        fate = self._bucket.refuses(len(data)) or self._fate("put", check_key(key))
+        fate = self._bucket.refuses(len(data)) or self._fate("put", validate_object_key(key))
         data = self._damaged(data) if fate == DAMAGED else bytes(data)
         await self._request(fate, partial(self._bucket.put, key, data))
 
     async def put_if_version(self, key: str, data: bytes, version: str | None) -> str:
-        work = partial(self._bucket.put_if, check_key(key), data, version)
+        work = partial(self._bucket.put_if, validate_object_key(key), data, version)
         return str(await self._request(self._bucket.refuses(len(data)) or self._fate("put_if", key), work))
 
     async def delete(self, keys: Sequence[str]) -> None:
         assert len(keys) <= PAGE_MAX
-        fate, keys = self._fate("delete", keys[0] if keys else ""), list(map(check_key, keys))
+        fate, keys = self._fate("delete", keys[0] if keys else ""), list(map(validate_object_key, keys))
         if fate == ANSWER_LOST:
             keys = self._chance.sample(keys, self._chance.randint(0, len(keys)))
         await self._request(fate, partial(self._bucket.delete, keys))

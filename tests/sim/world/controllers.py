@@ -52,8 +52,8 @@ class _Controller(ControllerShell):
     committed_when_asked: dict[int, int]
     _unjudged: Acts | None = None
 
-    def new_machine(self, image: MetadataImage) -> ControllerMachine:
-        machine = super().new_machine(image)
+    def new_controller_machine(self, image: MetadataImage) -> ControllerMachine:
+        machine = super().new_controller_machine(image)
         assert isinstance(machine, _Machine)
         machine.judge = self.process.world.judge
         return machine
@@ -81,10 +81,10 @@ class _Controller(ControllerShell):
         self._judge()
         self._unjudged = outer
 
-    def _take_snapshot(self) -> None:
+    def _store_snapshot_if_due(self) -> None:
         """A process may be killed once the snapshot is stored. Then no later step shows the entries in it."""
         self._judge()
-        super()._take_snapshot()
+        super()._store_snapshot_if_due()
 
     def _judge(self) -> None:
         acts, self._unjudged = self._unjudged, None

@@ -215,7 +215,7 @@ class ProcessFiles(MemoryFiles):
         """An append tries this first, as on a node."""
         return self.pwritev(fd, [data], at)
 
-    def is_cached(self, fd: int, position: int, size: int) -> bool:
+    def is_in_page_cache(self, fd: int, position: int, size: int) -> bool:
         return self.device.chance.random() < 0.9
 
     def can_sync_all(self, path: str) -> bool:

@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 
 class _Gateway(GatewayShell):
-    async def bind_port(self) -> list[Any]:
+    async def bind_listener_sockets(self) -> list[Any]:
         return []
 
-    def serve_port(self, sockets: list[Any]) -> Any:
+    def start_accepting_clients(self, sockets: list[Any]) -> Any:
         return NoPort(f"host-{self.spec.node}:9092")
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from logeion.actors import messages as m
 from logeion.actors.coordinator import records
 from logeion.actors.coordinator.stored import Stored, assemble_group_records, decode_owning_key
-from logeion.actors.rules.consumer_protocol import read_assignment
+from logeion.actors.rules.consumer_protocol import decode_assignment
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.batch import read_header
 from logeion.wire.records import decode_batch_records
@@ -204,7 +204,7 @@ class GroupJudge:
     def assigned(self, name: str, generation: int, member: str, assignment: bytes) -> None:
         """A member of a classic generation is told what it owns."""
         owners = self.group(name).owners
-        for _, partition in read_assignment(assignment).partitions:
+        for _, partition in decode_assignment(assignment).partitions:
             owner = owners.setdefault((generation, partition), member)
             if owner != member:
                 raise Violated(f"{name}: {owner} and {member} both own {partition} in generation {generation}")

@@ -50,9 +50,9 @@ class _Node(NodeShell):
             self.host.judge_kill(effect.actor, effect.incarnation)
         super()._run_effect(effect)
 
-    def _on_lane(self, lane: Any) -> None:
+    def _on_lane_opened(self, lane: Any) -> None:
         """A simulated process has one socket. Other Nodes dial it only for repairs."""
-        (self.repairs.accept_lane if lane.peer.kind == "node" else super()._on_lane)(lane)
+        (self.repairs.accept_lane if lane.peer.kind == "node" else super()._on_lane_opened)(lane)
 
 
 class NodeProcess(ShellProcess):
@@ -88,7 +88,7 @@ class NodeProcess(ShellProcess):
 
     def step(self, event: AnyEvent) -> None:
         """What this event makes Node do."""
-        self.shell._step(event)
+        self.shell._post_event(event)
 
     def drain(self, timeout_s: float) -> None:
         """The command asks for a stop without a gap."""

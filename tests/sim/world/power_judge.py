@@ -55,12 +55,14 @@ class PowerJudge:
         """What would be wrong after a power cut now; "" for nothing."""
         world, spec, disk = self.world, process.spec, process.on.disk
         truth = world.judge.truths.get(process.key)
-        if truth is None or not truth.end or disk.has_failed or spec.directory not in disk.names:
+        if truth is None or not truth.end or disk.has_failed or spec.log_directory not in disk.names:
             return ""
-        copy = disk.copy_of(spec.directory, self._chance)
+        copy = disk.copy_of(spec.log_directory, self._chance)
         copy.lose_power()
         files, config = ProcessFiles(copy), LogConfig.from_topic(spec.configs)
-        open_log = partial(Log.open, spec.directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id)
+        open_log = partial(
+            Log.open, spec.log_directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id
+        )
         try:
             try:
                 log = open_log(replicated=len(spec.slice.replicas) > 1)
@@ -68,7 +70,7 @@ class PowerJudge:
             except DamageError as error:
                 # A replica takes two traces of a power cut for damage, and asks for a repair: a hole before intact
                 # batches, and a batch whose new epoch is in no file. That is allowed only among unsynced records.
-                survey = Survey(Store(files, spec.directory), config)
+                survey = Survey(Store(files, spec.log_directory), config)
                 hole = next(
                     (
                         found
@@ -84,7 +86,7 @@ class PowerJudge:
                 copy.is_remote = False  # a sole replica would take a follower's high watermark for synced
                 log, end = open_log(), hole.start
             log.close()
-            problems = Verifier(Path(spec.directory), files).run().problems
+            problems = Verifier(Path(spec.log_directory), files).run().problems
         except StorageError as error:
             return str(error)
         promised = world.settings.flush == "ack" and not world.settings.unclean

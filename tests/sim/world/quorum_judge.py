@@ -167,7 +167,7 @@ class QuorumJudge:
         self.leaders[raft.term] = host
         self.world.note(f"controller {host} leads the quorum in term {raft.term} with voters {raft.log.voters}")
         log = raft.log
-        complete = log.start >= self.end or log.term_at(self.end) == self.last_term
+        complete = log.start_offset >= self.end or log.term_at(self.end) == self.last_term
         if raft.term > self.last_term and not complete:
             raise Violated(
                 f"controller {host} leads the quorum in term {raft.term} without what is committed up to {self.end}"
@@ -195,7 +195,7 @@ class QuorumJudge:
             return
         if entry.offset != self.end:
             raise Violated(f"controller {host} commits {entry}, but the log is committed up to {self.end} only")
-        _, voters = newest_set(raft.log, raft.log.end)
+        _, voters = newest_set(raft.log, raft.log.end_offset)
         holders = [
             voter
             for voter in voters
@@ -249,7 +249,7 @@ class QuorumJudge:
         if leader is None or leader.member.raft is None:
             return False
         raft = leader.member.raft
-        if raft.committed != raft.log.end or raft.committed != self.end or set(raft.log.voters) != voters:
+        if raft.committed != raft.log.end_offset or raft.committed != self.end or set(raft.log.voters) != voters:
             return False
         found = world.controllers()
         if len(found) != len(world.hosts):
@@ -262,7 +262,7 @@ class QuorumJudge:
                 return False
             if member.is_voter and member.raft is not None:
                 own = member.raft
-                if own.log.end != raft.log.end or own.blank or set(own.log.voters) != voters:
+                if own.log.end_offset != raft.log.end_offset or own.blank or set(own.log.voters) != voters:
                     return False
             if len(self.sets) > 1 and set(member.image.voters) != voters:
                 return False

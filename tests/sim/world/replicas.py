@@ -80,8 +80,14 @@ class LogProcess(ShellProcess):
         log = self.log
         if log is None or self.shell.serving is None:
             return
-        looked = (log.end_offset, log.segment_files.generation, log.high_watermark, log.start_offset, log.local_start)
-        looked += (self.shell.serving.commits.busy,)
+        looked = (
+            log.end_offset,
+            log.segment_files.generation,
+            log.high_watermark,
+            log.start_offset,
+            log.local_start_offset,
+        )
+        looked += (self.shell.serving.commits.is_deferring_writes,)
         if looked != self._looked:
             self._looked = looked
             self.look(log)
@@ -98,7 +104,7 @@ class LogProcess(ShellProcess):
                 self._judged = True
                 judge.reopened(self.host, truth, log.high_watermark)
             self.judge_watermark(truth, log)
-            judge.defers(self.host, truth, self.shell.serving.commits.busy)
+            judge.defers(self.host, truth, self.shell.serving.commits.is_deferring_writes)
 
     @property
     def reign(self) -> int | None:
@@ -160,7 +166,7 @@ class PartitionProcess(LogProcess):
         assert epoch is not None
         self.world.judge.begins(self.host, self.key, epoch, log.start_offset, log.high_watermark)
         self.world.note(f"{self.name} leads epoch {epoch} from {log.end_offset}, hw {log.high_watermark}")
-        honest = log.delete_before
+        honest = log.delete_records_before
 
         def delete_before(offset: int) -> int:
             # This very step may have appended, and committed, what came before.
@@ -170,7 +176,7 @@ class PartitionProcess(LogProcess):
                 self.world.judge.trimming(self.host, truth, offset, log.high_watermark)
             return honest(offset)
 
-        log.delete_before = delete_before  # type: ignore[method-assign]
+        log.delete_records_before = delete_before  # type: ignore[method-assign]
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         if isinstance(message, m.Append):

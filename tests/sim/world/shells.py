@@ -43,7 +43,7 @@ class ShellProcess(AsyncProcess):
         self.spec: Any = spec
         self.serves = False
         self.shell: Any = self.make_shell()
-        self.shell.fail = self._fail
+        self.shell.log_error_and_exit = self._fail
         self.later(self.engine.random.uniform(*self.start_s), self._begin)
 
     def make_shell(self) -> Shell:

@@ -52,7 +52,7 @@ def _plan_late_turn(syncs: journal_syncs.JournalSyncs, waits: int) -> None:
 
 def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
     """The product's constants that let logs and journals grow old within a seed, and the strict guard of disk jobs."""
-    found: list[tuple[object, str, object]] = [(loop_guard, "report_race", refuse_race)]
+    found: list[tuple[object, str, object]] = [(loop_guard, "report_concurrent_log_use", refuse_race)]
     if size := settings.checkpoint_bytes:
         found += [(durability, "CHECKPOINT_BYTES", size), (durability, "SAVE_BYTES", size // 4)]
         found += [(snapshots, "CHECKPOINT_BATCHES", 8), (producer_snapshot, "PIECE_PRODUCERS", 1)]

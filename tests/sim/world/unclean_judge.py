@@ -177,7 +177,9 @@ class UncleanJudge(Judge):
             return
         # A host that lives is no use if its log is what was lost: that was told, and others are waited for.
         can = [
-            node for node in newest.replicas if self.image.is_eligible(node) and (node, truth.key) not in self.failed
+            node
+            for node in newest.replicas
+            if self.image.is_eligible_for_isr(node) and (node, truth.key) not in self.failed
         ]
         if set(can) - set(newest.adding):
             raise Stuck(f"nobody leads {truth.directory} although {can} could, uncleanly: {newest}")
@@ -205,7 +207,12 @@ class UncleanJudge(Judge):
         for node in members:
             taken_away = node not in record.replicas and self.allowed(truth)
             unproven = node in before.restarted and not self.allowed(truth)
-            if self.image.is_eligible(node) and (node, key) not in self.lost and not taken_away and not unproven:
+            if (
+                self.image.is_eligible_for_isr(node)
+                and (node, key) not in self.lost
+                and not taken_away
+                and not unproven
+            ):
                 self._passed[node] = record
         held = 0
         if (record.leader, key) not in self.lost:

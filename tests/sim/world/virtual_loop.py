@@ -181,7 +181,7 @@ class AsyncProcess(Process):
     def _synced(self) -> None:
         """The loop waits for the disk, unless a thread does."""
         if not self.engine.in_thread:
-            assert self.container.hello.kind != "worker" or loop_guard.is_exempt(), loop_guard.WARNING
+            assert self.container.hello.kind != "worker" or loop_guard.is_sync_allowed_in_thread(), loop_guard.WARNING
             self.container.wait(self.world.disk_time(self))
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:

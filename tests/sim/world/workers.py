@@ -57,7 +57,7 @@ class SimResident(Scope):
     def stop(self) -> None:
         self.process.run(self.process.terminate)
 
-    def crash(self) -> None:
+    def kill(self) -> None:
         self.process.kill()
 
     def ended(self, status: int) -> None:
@@ -87,9 +87,11 @@ class _Worker(WorkerShell):
         ends = [m.LogEnds(spec.topic_id, spec.partition, log.start_offset, log.high_watermark) for spec, log in logs]
         return m.LogsDescribed(logs=ends)
 
-    def _is_busy(self) -> bool:
+    def _has_ready_callbacks(self) -> bool:
         """Each simulated actor has a loop of its own."""
-        return super()._is_busy() or any(process.alive and process.loop._ready for process in self.process.inside)
+        return super()._has_ready_callbacks() or any(
+            process.alive and process.loop._ready for process in self.process.inside
+        )
 
 
 class WorkerProcess(ShellProcess):

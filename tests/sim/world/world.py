@@ -159,7 +159,9 @@ class World:
         for host in self.hosts.values():
             self.engine.after(self.engine.random.uniform(0.0, 0.1), host.start)
         image = self.judge.image
-        self.run_until(lambda: sum(map(image.is_eligible, self.hosts)) == len(self.hosts), 20.0, "not all nodes are in")
+        self.run_until(
+            lambda: sum(map(image.is_eligible_for_isr, self.hosts)) == len(self.hosts), 20.0, "not all nodes are in"
+        )
         self.create_topic(TOPIC)
         self.run_until(self.all_led, 20.0, "a new topic is not led")
 
