@@ -59,7 +59,7 @@ $(VENV)/.installed: setup.cfg pyproject.toml $(CONSTRAINTS)
 .PHONY: demo
 demo: $(VENV)/.for-nodes ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
 	$(BIN)/logeion demo
-	@$(PY) -c 'from logeion.builds import describe_build, support; raise SystemExit(bool(support.build_hint(describe_build())))' \
+	@$(PY) -c 'from logeion.builds import describe_build, support; raise SystemExit(bool(support.format_compile_advice(describe_build())))' \
 		|| echo 'The nodes ran as plain Python. After `make compile` they need less CPU.'
 
 .PHONY: test

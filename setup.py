@@ -28,7 +28,7 @@ class Wheel(bdist_wheel):
         shutil.rmtree(package, ignore_errors=True)
         if compiled:
             self.run_command("build")
-            compiler.build(package)
+            compiler.compile_package(package)
             self.root_is_pure = False
             self.distribution.has_ext_modules = lambda: True
         super().run()

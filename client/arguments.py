@@ -1,6 +1,6 @@
 """Checks the arguments of public functions against their annotations. Pure.
 
->>> @checks_arguments
+>>> @with_argument_checks
 ... def drop(names: Iterable[str], *, force: bool = False) -> object:
 ...     return names, force
 >>> drop("orders", force="false")

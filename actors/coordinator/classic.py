@@ -7,7 +7,8 @@ A group rebalances in these steps:
    answer waits.
 3. When all have joined, or at the rebalance timeout, ``_begin_generation`` raises the generation, enters COMPLETING and
    answers the joins. One member is the group's leader, and gets all subscriptions.
-4. That client computes the assignments. Its ``handle_sync_group`` stores them, enters STABLE and answers the parked syncs.
+4. That client computes the assignments. Its ``handle_sync_group`` stores them, enters STABLE and answers the parked
+   syncs.
 
 The state changes here at once. The answers are sent only when the records made before them are committed (``Step``).
 So no client ever sees a state that the log does not hold. A refused append is sent again; after a doubtful one the

@@ -7,8 +7,8 @@ given to its new owner only when the old owner has reported that it gave the par
 A group rebalances in these steps, while its members go on consuming the partitions that they keep:
 
 1. Members, subscriptions or topics change. ``_compute_target_assignment`` raises the group epoch and runs the assignor.
-2. At a member's next heartbeat, ``_reconcile_assignment`` revokes the partitions that are not in the member's target. The member
-   must report within its rebalance timeout that it has released them, or it is removed.
+2. At a member's next heartbeat, ``_reconcile_assignment`` revokes the partitions that are not in the member's target.
+   The member must report within its rebalance timeout that it has released them, or it is removed.
 3. Then ``advance_member_epoch`` raises the member's epoch. Each heartbeat gives it the free partitions of its target.
 
 Invariant: ``member.previous_epoch <= member.epoch <= assignment_epoch <= group_epoch``.
@@ -97,7 +97,7 @@ class ConsumerGroup:
     def handle_heartbeat(
         self, request: ConsumerHeartbeat, known: Known, now: Now, fresh_id: str, step: Step
     ) -> ConsumerHeartbeatAnswered:
-        """Answer a heartbeat that ``validate_heartbeat_request`` has let pass. Raises ``KafkaError``, and then changes nothing.
+        """Answer a heartbeat that ``validate_heartbeat_request`` accepted. Raises ``KafkaError`` and changes nothing.
 
         ``known`` has every topic of the metadata image. ``fresh_id`` is for a member that brings no id (v0).
         """

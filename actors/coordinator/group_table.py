@@ -38,7 +38,8 @@ _decoder: msgspec.msgpack.Decoder[list[Stored]] = msgspec.msgpack.Decoder(list[S
 class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
     """Each group's newest record of each key, in the order of the groups' names.
 
-    A compressed group that changes stays uncompressed until ``compress_group_records``. So a replay compresses each group once.
+    A compressed group that changes stays uncompressed until ``compress_group_records``. So a replay compresses each
+    group once.
     """
 
     def __init__(self) -> None:

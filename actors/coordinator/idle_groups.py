@@ -115,7 +115,7 @@ def max_idle_groups(settings: GroupsSection) -> int:
 
 
 class Survey:
-    """One pass over all groups, at the time ``now_ms``. Call ``add_group`` for each, and then ``choose_surplus_groups``.
+    """One pass over all groups at ``now_ms``. Call ``add_group`` for each, and then ``choose_surplus_groups``.
 
     Each of the offsets topic's ``partitions`` has an equal share of the limits.
     """

@@ -114,7 +114,7 @@ def merge_kafka_records(parts: Sequence[Part]) -> Value | None:
 
 
 def validate_part(part: Part) -> None:
-    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``merge_kafka_records`` could not read this part's ``extra``."""
+    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``merge_kafka_records`` cannot read the part's ``extra``."""
     if type(part.value) in (kafka.GroupMetadata, kafka.ShareGroupMetadata, kafka.ShareMemberMetadata):
         merge_kafka_records([part])
     elif type(part.value) is kafka.ConsumerGroupMetadata:

@@ -45,7 +45,7 @@ class ShareGroup:
     def handle_heartbeat(
         self, request: ShareHeartbeat, known: Known, now: Now, step: Step
     ) -> ConsumerHeartbeatAnswered:
-        """Answer a heartbeat that ``validate_heartbeat_request`` has let pass. Raises ``KafkaError``, and then changes nothing."""
+        """Answer a heartbeat that passed ``validate_heartbeat_request``. A ``KafkaError`` changes nothing."""
         member_id, epoch = request.member_id, request.member_epoch
         before = self._validate_member(request)
         if epoch == LEAVE:

@@ -10,8 +10,8 @@ from collections.abc import Callable
 class Alarm:
     """Calls ``due`` at the time ``at``, which is infinite while the alarm is not set.
 
-    With ``set_if_earlier`` an earlier deadline replaces the timer, a later one does not: the timer then goes off too early, and
-    the alarm's owner sets the right deadline.
+    With ``set_if_earlier`` an earlier deadline replaces the timer, a later one does not: the timer then goes off too
+    early, and the alarm's owner sets the right deadline.
     """
 
     __slots__ = ("_due", "_loop", "_timer", "at")

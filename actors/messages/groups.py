@@ -379,7 +379,7 @@ class ReadGroup(Message, frozen=True, kw_only=True):
 
 
 class GroupRead(Message, frozen=True, kw_only=True):
-    """Group index to Coordinator: the newest record of each of the group's keys (``coordinator.stored.pack_stored_records``).
+    """Group index to Coordinator: the newest record of each group key (``coordinator.stored.pack_stored_records``).
 
     ``next`` is the ``at`` of the next request, -1 if there are no more records. ``gone`` are the ids of deleted topics
     for which the group still has committed offsets. No offset may expire in the next ``keep_s`` seconds.

@@ -109,7 +109,7 @@ class Copier:
         return sorted((copy.status() for copy in self._copies.values()), key=lambda row: (row.topic, row.partition))
 
     async def run(self) -> None:
-        """Copies until it is cancelled. The errors of both clusters are retried, and shown in ``partition_statuses``."""
+        """Copies until cancelled. The errors of both clusters are retried, and shown in ``partition_statuses``."""
         for work in (self._read_target_logs, self._follow_metadata, self._start_fetchers):
             self._job.start_task(work)
         await self._job.wait()

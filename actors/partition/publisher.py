@@ -23,7 +23,7 @@ NOTICES = WATCH_NOTICES
 
 @final
 class Publisher:
-    """The state of one leader, for the gateways. ``publish_log_state`` comes before any answer that follows from the state."""
+    """A leader's state, for the gateways. ``publish_log_state`` precedes any answer that follows from the state."""
 
     def __init__(self, system: System, hello: Hello, directory: str, run_dir: Path) -> None:
         self._node = hello.node

@@ -133,7 +133,10 @@ class Call:
             denial, what = self.rights.authorization_error(operation, CLUSTER), ""
         else:
             denial = self.rights.authorization_error(operation, TOPIC, topic_for_subject(subject))
-            what = f": subject '{shorten_text(subject)}' has the ACLs of topic '{shorten_text(topic_for_subject(subject))}'"
+            what = (
+                f": subject '{shorten_text(subject)}' "
+                f"has the ACLs of topic '{shorten_text(topic_for_subject(subject))}'"
+            )
         if denial is not None:
             raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
 

@@ -14,8 +14,8 @@ A follower may hold records of an old leader that the new leader lacks. It trunc
 4. ``on_truncated`` fetches again. The steps repeat until the logs agree (KIP-279).
 
 A truncation removes committed records only if the leader lacks them, as after an unclean election. The follower first
-reports that loss (``_report_loss_before_truncating``), and keeps the records in a separate directory. But if this follower is
-eligible to lead, the leader gives up instead (``partition.progress``).
+reports that loss (``_report_loss_before_truncating``), and keeps the records in a separate directory. But if this
+follower is eligible to lead, the leader gives up instead (``partition.progress``).
 
 The rules (F1 to F9 and F11 of docs/internals/replication.md):
 

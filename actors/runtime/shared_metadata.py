@@ -133,7 +133,7 @@ class SharedMetadata:
             yield None
         self.image = image
         self.applied = max(self.applied, message.next_offset)
-        vars(self).pop("partitions", None)
+        vars(self).pop("topic_ids_and_partition_counts", None)
         yield from self._notify_readers(self._all_readers())
 
     def _notify_readers(self, readers: list[_Reader]) -> Steps[None]:

@@ -110,7 +110,7 @@ class System:
         on_message: OnMessage | None = None,
         on_closed: OnClosed | None = None,
     ) -> Lane:
-        """A lane to an actor of another host. Raises as ``cluster_port.connect_and_authenticate`` does, and ``ConfigError``."""
+        """A lane to a remote actor. Raises as ``cluster_port.connect_and_authenticate`` does, and ``ConfigError``."""
         sock = await cluster_port.connect_and_authenticate(
             self.loop, host, port, target, secret=self.cluster_secret(), tls=self.cluster_tls()
         )

@@ -1,8 +1,8 @@
 """Reads of data that is not in the page cache, kept out of the event loop.
 
 ``sendfile`` of such a range blocks the caller for as long as the disk takes. So the range is probed first
-(``Files.is_in_page_cache``). A few threads read what is missing, a bounded piece at a time. That leaves it in the page cache
-for the ``sendfile`` that follows.
+(``Files.is_in_page_cache``). A few threads read what is missing, a bounded piece at a time. That leaves it in the page
+cache for the ``sendfile`` that follows.
 """
 
 from __future__ import annotations

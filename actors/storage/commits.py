@@ -21,7 +21,10 @@ PERIOD_S: Final = 0.5
 
 @final
 class Commits:
-    """Writes ``partition-state`` at each step, or once a period while ``is_deferring_writes``. Calls ``on_calm`` when that ends."""
+    """Writes ``partition-state`` at each step, or once a period while ``is_deferring_writes``.
+
+    Calls ``on_calm`` when that ends.
+    """
 
     def __init__(self, log: Log, loop: asyncio.AbstractEventLoop, on_calm: Callable[[], object] = do_nothing) -> None:
         self._log = log

@@ -141,7 +141,8 @@ class Reads(Component):
 def _missing_offset_error(claim: Claim, offset: int) -> StoreError:
     manifest = claim.manifest
     return StoreError(
-        f"offset {offset} is not in {claim.remote.prefix}, which has {manifest.log_start} up to {manifest.remote_end_offset}"
+        f"offset {offset} is not in {claim.remote.prefix}, "
+        f"which has {manifest.log_start} up to {manifest.remote_end_offset}"
     )
 
 

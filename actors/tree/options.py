@@ -219,6 +219,7 @@ def check_cluster_settings(config: Config) -> None:
     for listener in config.listeners.more:
         if any(map(is_wildcard_host, listener.bind)) and not listener.advertise:
             raise ConfigError(
-                f"the listener {listener.effective_name} binds every address of this host; set its advertise to the address "
+                f"the listener {listener.effective_name} binds every address of this host; "
+                "set its advertise to the address "
                 "that clients connect to"
             )

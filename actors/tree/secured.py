@@ -89,7 +89,8 @@ def security_warnings(config: Config) -> Iterator[str]:
         host = parse_address(listener.advertise, 0)[0] if listener.advertise else listener.bind[0]
         if listener.uses_tls and not is_wildcard_host(host) and certificate_lacks_hostname(config, listener, host):
             yield (
-                f"the listener {listener.effective_name} advertises {host}, which its certificate does not name: clients that "
+                f"the listener {listener.effective_name} advertises {host}, "
+                "which its certificate does not name: clients that "
                 "check host names will refuse it"
             )
     keys = [

@@ -216,8 +216,8 @@ class Client:
 
         warn_if_not_milliseconds(since=since, until=until)
         return TopicScan(
-            self._cluster, self._background.run_and_wait, topic, since=since, until=until, on_decode_error=on_decode_error,
-            subjects=subjects, text=text, wait=wait, allow_gaps=allow_gaps,
+            self._cluster, self._background.run_and_wait, topic, since=since, until=until,
+            on_decode_error=on_decode_error, subjects=subjects, text=text, wait=wait, allow_gaps=allow_gaps,
         )  # fmt: skip
 
     def close(self) -> None:

@@ -64,7 +64,7 @@ def throttle_delay_s(api_key: int, version: int, body: Struct) -> float:
 
     >>> from logeion.wire.apis import MetadataResponse
     >>> answer = MetadataResponse(throttle_time_ms=1500)
-    >>> throttle_s(3, 6, answer), throttle_s(3, 5, answer)
+    >>> throttle_delay_s(3, 6, answer), throttle_delay_s(3, 5, answer)
     (1.5, 0.0)
     """
     asked_ms: int = getattr(body, "throttle_time_ms", 0)
@@ -155,7 +155,10 @@ class Connection(asyncio.BufferedProtocol):
             raise ConnectError(str(address), learned_from, said(cause), "check the issuer of the tokens") from cause
         except (ConnectionLostError, DeadlineError, WireError, OSError) as cause:
             connection.close()
-            hint = f"check that a Kafka listener {'with' if security.current_tls_context else 'without'} TLS is at this port"
+            hint = (
+                f"check that a Kafka listener {'with' if security.current_tls_context else 'without'} "
+                "TLS is at this port"
+            )
             hint += (
                 ", and whether it wants another client certificate"
                 if security.current_tls_context

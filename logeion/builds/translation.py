@@ -60,7 +60,7 @@ def patch_to_clear_freed_objects(source: str) -> str:
 
 
 def patch_c_files(directory: Path) -> None:
-    """Apply ``patch_to_clear_freed_objects``. Some compiled modules have generators, so at least one file must change."""
+    """Apply ``patch_to_clear_freed_objects``. Some compiled modules have generators, so a file must change."""
     patched = False
     for path in directory.rglob("__native*.c"):
         source = path.read_text(encoding="utf-8")

@@ -17,8 +17,10 @@ def json_field_matches(value: bytes, path: str, equals: str | None) -> bool:
     """Whether the value is JSON with a field at this path, and whether that field is as ``equals`` says.
 
     >>> order = b'{"items": [{"sku": "a1", "price": 9.50}]}'
-    >>> has_field(order, "items.0.sku", "a1"), has_field(order, "items.0.price", "9.5"), has_field(order, "id", None)
-    (True, True, False)
+    >>> json_field_matches(order, "items.0.sku", "a1"), json_field_matches(order, "items.0.price", "9.5")
+    (True, True)
+    >>> json_field_matches(order, "id", None)
+    False
     """
     if len(value) > VALUE_MAX:
         return False

@@ -49,11 +49,11 @@ class Log:
     """Made by ``Log.open``. Offsets are absolute, sizes and positions bytes, times milliseconds since 1970.
 
     ``start_offset`` ≤ ``last_stable_offset`` ≤ ``high_watermark`` ≤ ``end_offset``. A power cut loses no record below
-    ``synced_end_offset``. ``fatal_error`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
-    could tolerate.
+    ``synced_end_offset``. ``fatal_error`` is set, for good, once a sync has failed. ``warnings`` lists the faults that
+    the log could tolerate.
 
-    In a tiered log the records from ``start_offset`` up to ``local_start_offset`` are only in the store. The last stable
-    offset may lie among them, but the high watermark never does.
+    In a tiered log the records from ``start_offset`` up to ``local_start_offset`` are only in the store. The last
+    stable offset may lie among them, but the high watermark never does.
     """
 
     def __init__(

@@ -23,7 +23,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 
 class RunnerActor(Actor, abc.ABC):
-    """The process ends when ``run_main_loop`` does. Each signal is a byte with its number, to be read from ``signals``."""
+    """The process ends when ``run_main_loop`` does. Each signal is a byte with its number, read from ``signals``."""
 
     @staticmethod
     def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:

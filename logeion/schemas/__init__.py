@@ -2,10 +2,10 @@
 
 Server and client share this room. A format's libraries are imported when its first schema is parsed.
 
->>> old = parse("AVRO", '{"type": "int"}')
+>>> old = parse_schema("AVRO", '{"type": "int"}')
 >>> old.text, old.decode(old.encode(7))
 ('"int"', 7)
->>> find_incompatibilities("BACKWARD", parse("AVRO", '"long"'), [(1, old)])
+>>> find_incompatibilities("BACKWARD", parse_schema("AVRO", '"long"'), [(1, old)])
 []
 """
 

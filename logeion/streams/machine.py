@@ -65,9 +65,9 @@ class Failure(NamedTuple):
 class Machine:
     """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
 
-    Pass fetched records to ``on_fetched``, then call ``process_records_and_timers``. To commit: send ``uncommitted_outputs``,
-    ``build_changelog_records`` and ``resume_offsets`` in one transaction, write ``changed_rows`` to the store, and call
-    ``on_committed``. After an abort, make a new Machine.
+    Pass fetched records to ``on_fetched``, then call ``process_records_and_timers``. To commit: send
+    ``uncommitted_outputs``, ``build_changelog_records`` and ``resume_offsets`` in one transaction, write
+    ``changed_rows`` to the store, and call ``on_committed``. After an abort, make a new Machine.
     """
 
     def __init__(

@@ -75,8 +75,8 @@ def on_append_response(voter: Voter, leader: Leader, message: EntriesAppended, n
                 # The disk was lost again, so a proof that we lead must be newer than this second loss.
                 progress.blank_since = now
         common = voter.log.last_entry_at_most(message.hint_end, message.hint_term)
-        # ``None``: the common entry is compacted. A ``next`` before the log's start makes ``replicate_to_peer`` send the
-        # snapshot.
+        # ``None``: the common entry is compacted. A ``next`` before the log's start makes ``replicate_to_peer`` send
+        # the snapshot.
         progress.next = max(progress.match, common[0] if common is not None else -1)
     _replicate_if_behind(voter, message.voter, now, out)
 

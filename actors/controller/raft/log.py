@@ -25,8 +25,8 @@ class RaftLog:
     """A snapshot and the entries around its end. The entries stay in memory until they are compacted: metadata is
     small, and a snapshot is due after a limited size of entries.
 
-    ``start_offset`` <= ``snapshot.end`` <= ``end_offset``: the last entries that the snapshot covers may be kept, for voters that are
-    only a little behind.
+    ``start_offset`` <= ``snapshot.end`` <= ``end_offset``: the last entries that the snapshot covers may be kept, for
+    voters that are only a little behind.
     """
 
     def __init__(self, snapshot: Snapshot, entries: Sequence[Entry] = ()) -> None:

@@ -58,8 +58,8 @@ class LoadedFetches:
     def load_then_send(
         self, exchange: Exchange, slices: Sequence[ByteRange], missing: Sequence[ByteRange], send: Callable[[], None]
     ) -> None:
-        """Call ``send`` once the slices are in the page cache, which lacks those in ``missing``. ``release_response_memory`` must
-        follow."""
+        """Call ``send`` once the slices are in the page cache, which lacks those in ``missing``.
+        ``release_response_memory`` must follow."""
         slow = exchange.connection.reads_slowly
         if self._has_free_memory(slow):
             self._start_page_cache_load(exchange, missing, send)

@@ -6,8 +6,8 @@ metadata quorum how far the metadata log is committed, and waits until its own i
 
 A confirmation is a lease for half a session timeout: no silent node is fenced in less than a whole one. A node whose
 lanes close may be fenced at once, so that ends the lease. But a leader can also be replaced before it notices anything,
-as by a drain. So a caller that needs certainty sends a new request (``wait_for_confirmation`` with ``began``); only fetches rely on
-an earlier answer. A cluster of one node needs none of this.
+as by a drain. So a caller that needs certainty sends a new request (``wait_for_confirmation`` with ``began``); only
+fetches rely on an earlier answer. A cluster of one node needs none of this.
 """
 
 from __future__ import annotations

@@ -47,7 +47,9 @@ async def init_producer_id(cluster: Cluster) -> tuple[int, int]:
 
 
 class Refill:
-    """``copy_keeping_offsets`` keeps offsets, and ``produce_saved_records`` numbers them from 0. ``end`` is then the partition's end.
+    """``copy_keeping_offsets`` keeps offsets, and ``produce_saved_records`` numbers them from 0.
+
+    ``end`` is then the partition's end.
 
     ``marks`` are the old offsets that ``translate_offset`` is asked for. ``values`` replaces the values at some old
     offsets.
@@ -100,7 +102,7 @@ class Refill:
     async def copy_keeping_offsets(
         self, cluster: Cluster, tp: TopicPartition, limit: int, advance: Callable[[int], None], backlog: Backlog | None
     ) -> None:
-        """Like ``produce_saved_records``, into a topic that is marked for a restore. A tiered topic has a ``backlog``."""
+        """Like ``produce_saved_records``, into a topic marked for a restore. A tiered topic has a ``backlog``."""
         for codec, records in self._rebatch_records(limit, advance):
             batches = {run[0].offset: build_batch(run, codec=codec) for run in _split_at_offset_gaps(records)}
             await self._copy_batches_up_to(cluster, tp, batches, records[-1].offset + 1)

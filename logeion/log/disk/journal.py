@@ -98,7 +98,7 @@ def capacity_for_free_space(free: int, limit: int) -> int:
 
 
 class Journal:
-    """The writer's side of one file. The first ``create_hard_link`` creates it, and the last ``release_link`` closes it."""
+    """The writer's side of one file. The first ``create_hard_link`` creates it; the last ``release_link`` closes it."""
 
     def __init__(self, files: Files, mark: bytes) -> None:
         self.mark: bytes = mark

@@ -75,7 +75,8 @@ class SyncHandle:
         """Take note that the whole file system was synced since the handle was made. Raises the ``StorageError`` that
         ``run`` would have raised.
 
-        The caller then calls ``close_without_sync`` in the log's own thread: each system call of another thread stops the loop.
+        The caller then calls ``close_without_sync`` in the log's own thread: each system call of another thread stops
+        the loop.
         """
         self._for_each_descriptor(self._files.check_writeback_error)
 

@@ -216,7 +216,7 @@ class LogView:
         return ByteRange(log, position, size, first, segment)
 
     def read_segment_bytes(self, segment: int, position: int, size: int) -> bytes:
-        """These bytes of a segment, unchecked. After an error there are fewer or none; ``locate_batches`` reports the error."""
+        """A segment's bytes, unchecked. After an error there are fewer or none; ``locate_batches`` reports it."""
         try:
             return self._descriptors.get_or_open(f"{self.directory}/{segment_stem(segment)}{LOG}").read(size, position)
         except OSError:

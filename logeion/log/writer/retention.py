@@ -97,7 +97,10 @@ class Retention:
         return max([remote_ms, *(segment.max_timestamp_and_offset()[0] for segment in ends if segment.size)])
 
     def target_local_start(self, config: LogConfig, now_ms: int) -> int:
-        """Where the local start would be after ``delete_expired_segments``, if the store had all. A log at rest stays at rest."""
+        """Where the local start would be after ``delete_expired_segments``, if the store had all.
+
+        A log at rest stays at rest.
+        """
         segments, (retention_ms, retention_bytes) = self._segments, config.local_retention_ms_and_bytes()
         number = max(
             self._count_expired_by_size(retention_bytes), self._count_expired_by_age(retention_ms, now_ms, local=True)
@@ -131,7 +134,7 @@ class Retention:
         return segments.is_file_purge_due(sys.maxsize) or (segments.active.size > 0 and segments.start >= segments.end)
 
     def freeable_bytes_before(self, offset: int) -> int:
-        """The bytes of the segments that ``delete_records_before(offset)`` and ``drop_active_if_emptied`` would remove."""
+        """The segment bytes that ``delete_records_before(offset)`` and ``drop_active_if_emptied`` would remove."""
         segments = self._segments
         if offset >= segments.end and segments.active.size >= EARLY_ROLL_BYTES:
             return segments.size

@@ -179,7 +179,7 @@ class ProtobufSchema(Schema):
         if not maps_shift_index_paths(self.file):
             return self
         moved = copy.copy(self)
-        vars(moved).pop("index_paths", None)
+        vars(moved).pop("message_index_paths", None)
         moved._counting = FILE_NAME
         moved._load_descriptor(without_map_entry_placeholders(with_map_entries_last(self._as_sent)))
         return moved
