@@ -285,7 +285,7 @@ from logeion.client.answers import Answer, Piece
 from logeion.wire import batch, records
 for size in (10, 20_000):
     found, sent = [], [records.Record(0, 1, None, bytes(size), [("a", b"b")])]
-    Answer(memoryview(records.build_batch(sent)), 0, []).decode(found, Piece(), records.RAW)
+    Answer(memoryview(records.build_batch(sent)), 0, []).decode_into(found, Piece(), records.RAW)
     print(found == sent, type(records._decode).__name__, type(batch.read_header).__name__)
 """
     small, large = python(ROOT, "-c", script).splitlines()

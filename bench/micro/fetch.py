@@ -55,7 +55,7 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
         StateFile(Files(), str(directory)).write(state(END))
         link = gateway.partitions.get_or_create_link(topic, number)
         leaders.append(await Leader.of(link, state(END)))
-        link.source.subscribe()
+        link.source.ensure_subscribed()
         leaders[-1].answer(state(END))
     figures = {}
     for name, count in (("waits", partitions), ("answered at once", partitions + 1), (IN_SESSION, partitions)):

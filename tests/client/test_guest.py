@@ -40,7 +40,7 @@ def request(value):
 
 gevent.joinall([gevent.spawn(request, b"request") for _ in range(3)], raise_error=True)
 asyncio.run(asyncio.sleep(0.01))
-logeion.client.security.tls_context({})
+logeion.client.security.build_tls_context({})
 with logeion.connect(bootstrap) as client:
     ticks = []
     def tick():

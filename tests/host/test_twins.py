@@ -249,7 +249,7 @@ def fork(depth):
         if depth == 3 and os.WIFSTOPPED(os.waitpid(child, os.WUNTRACED)[1]):
             print("stopped", flush=True)
         return
-    host.end_with_parent()
+    host.signal_on_parent_exit()
     if depth == 1:
         host.detach_from_terminal()
     host.close_inherited_fds([])

@@ -95,11 +95,11 @@ def test_too_many_references_and_too_long_a_chain_of_types_are_refused() -> None
 WITHOUT_EXTRAS = """
 import sys
 sys.modules.update(dict.fromkeys(["jsonschema_rs", "google", "grpc_tools", "fastavro"]))
-from logeion.schemas import MissingExtraError, parse
-print(parse("AVRO", '"int"').decode(b"\\2"))
+from logeion.schemas import MissingExtraError, parse_schema
+print(parse_schema("AVRO", '"int"').decode(b"\\2"))
 for format in "JSON", "PROTOBUF":
     try:
-        parse(format, "{}")
+        parse_schema(format, "{}")
     except MissingExtraError as error:
         print(error)
 """

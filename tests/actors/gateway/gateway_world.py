@@ -66,7 +66,7 @@ class Certain:
     is_confirmed = True
 
     async def wait_for_confirmation(self, timeout_s: float, *, began: float | None = None) -> bool:
-        return self.confirmed
+        return self.is_confirmed
 
 
 class World:

@@ -201,7 +201,7 @@ def test_the_newest_offsets_of_a_log_are_told_only_by_who_surely_leads() -> None
     world.partition = lambda topic_id, index, message: m.OffsetFound(offset=42)
     for timestamp in (-1, -2, -3, 5):
         assert offsets(world, 7, timestamp) == (0, 42)
-    world.confirmation.confirmed = False
+    world.confirmation.is_confirmed = False
     assert offsets(world, 7, -1) == offsets(world, 7, -3) == offsets(world, 7, 5) == (NOT_AVAILABLE, -1)
     assert offsets(world, 3, -1) == (NOT_LEADER, -1)
     assert offsets(world, 7, -2) == (0, 42), "where it begins does not depend on who leads"

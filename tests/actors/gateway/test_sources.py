@@ -390,7 +390,7 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
         assert [row.high_watermark for row in rows] == [1, -1] and rows[0].records == node.written()
         [beyond] = await gateway.fetch({0: 9}).rows()
         assert (beyond.error_code, beyond.high_watermark) == (0, -1)
-        assert confirmation.confirm.await_count == 2, "once for each fetch"
+        assert confirmation.wait_for_confirmation.await_count == 2, "once for each fetch"
 
         confirmation.is_confirmed, confirmation.has_held_since = True, lambda began: True
         [beyond] = await gateway.fetch({0: 9}).rows()

@@ -192,7 +192,7 @@ from types import SimpleNamespace
 from logeion.actors.runtime.output import stdio
 from logeion.actors.runtime.output.log_format import set_up_logging
 import logging
-stdio.install_outlets()
+stdio.install_nonblocking_stdio()
 opened = os.open("/dev/null", os.O_RDONLY)
 set_up_logging(SimpleNamespace(level="info", format=sys.argv[1]), "me")
 print("to stdout \\u03bb")

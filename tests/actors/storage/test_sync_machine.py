@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 from logeion.actors.storage.sync_machine import Answer, Demand, Leaving, Life, Owner, Phase, Renewal, SyncMachine
 
+SYNC_STARTS = ("begin_journal_entry", "begin_segment_sync", "begin_renewal")
+
 
 class State(NamedTuple):
     phase: Phase = Phase.IDLE
@@ -31,7 +33,13 @@ def list_events(machine: SyncMachine) -> Iterator[str]:
     if machine.is_suspended():
         yield "resume"
         return
-    yield from ("request_sync fits", "request_background_sync", "suspend", "drain", "on_journal_left has_spent_links")
+    yield from (
+        "request_sync fits",
+        "request_background_sync",
+        "suspend",
+        "begin_draining",
+        "on_journal_left has_spent_links",
+    )
     if machine.phase_to_queue() is not Phase.IDLE:
         yield "begin_journal_entry fits" if machine.phase is Phase.ENTRY_QUEUED else "begin_segment_sync"
     if machine.is_syncing():
@@ -51,7 +59,7 @@ def explore() -> list[tuple[State, str, object, State]]:
     for before in unexplored:
         for event, *names in map(str.split, list_events(before.make_machine())):
             for values in product((False, True), repeat=len(names)):
-                machine, now = before.make_machine(), [0.0] if event.startswith("begin") else []
+                machine, now = before.make_machine(), [0.0] if event in SYNC_STARTS else []
                 result = getattr(machine, event)(*now, **dict(zip(names, values, strict=True)))
                 after = State(*(getattr(machine, name) for name in State._fields))
                 found.append((before, event, result, after))
@@ -78,7 +86,7 @@ def test_only_a_successful_sync_that_the_actor_has_asked_for_is_reported() -> No
     for before, event, result, _ in explore():
         if result is Answer.SYNCED:
             assert event == "on_synced" and before.demand is not Demand.NONE and before.life is Life.SERVING
-        if event.endswith("failed") and before.life is Life.SERVING:
+        if event in ("on_sync_failed", "on_renewal_failed") and before.life is Life.SERVING:
             assert result is Answer.FAILED
 
 
@@ -102,4 +110,4 @@ def test_a_drain_begins_no_sync_and_is_answered_when_the_last_one_ends() -> None
     for before, event, result, after in explore():
         if before.life is Life.DRAINING:
             ran, runs = (each.is_syncing() or each.is_renewing() for each in map(State.make_machine, (before, after)))
-            assert not event.startswith("begin") and (result is Answer.DRAINED) == (ran and not runs)
+            assert event not in SYNC_STARTS and (result is Answer.DRAINED) == (ran and not runs)

@@ -16,10 +16,10 @@ def test_further_markers_wait_for_answers_but_not_for_a_leader_that_fails():
         for _ in range(100):
             call, *arguments = timers.pop(0)
             call(*arguments)
-        return lanes.call.call_count
+        return lanes.call_leader.call_count
 
     assert sent_after_a_while() == WINDOW
-    for call in lanes.call.call_args_list[:10]:
+    for call in lanes.call_leader.call_args_list[:10]:
         call.args[3](LaneClosed("no leader"))
     assert sent_after_a_while() == WINDOW + 10 + 10
 
@@ -34,4 +34,4 @@ def test_a_topic_that_is_newer_than_the_metadata_gets_its_marker_later():
     topics.applied_offset, topics.image = 7, Mock()
     call, *arguments = timers.pop()
     call(*arguments)
-    assert lanes.call.call_count == 1
+    assert lanes.call_leader.call_count == 1

@@ -128,5 +128,5 @@ def test_the_kill_of_a_process_that_does_not_end_logs_its_reason(caplog: pytest.
     farewell = Mock(**{"check_for_hang.return_value": "it sleeps"})
     child = Mock(pid=os.getpid())
     Supervisor._kill_stuck_children(Mock(_farewells={"gateway/1": farewell}, _children={"gateway/1": child}))
-    child.signal.assert_called_once_with(signal.SIGKILL)
+    child.send_signal.assert_called_once_with(signal.SIGKILL)
     assert caplog.messages == ["actor does not end and is killed actor=gateway/1 cause=it sleeps"]
