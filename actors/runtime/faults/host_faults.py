@@ -21,7 +21,7 @@ from ..files.large_files import LargeFiles
 from ..loop.clock import clock
 
 SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_writeback_error")
-WRITES = ("pwritev", "copy")
+WRITES = ("pwritev", "copy_first_bytes")
 # The operations that each fault hits, and their error. Without an error they are slow.
 DISK: dict[str, tuple[tuple[str, ...], int]] = {
     "disk-slow": (SYNCS[:3], 0),
