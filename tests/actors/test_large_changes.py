@@ -60,7 +60,7 @@ async def test_a_large_topic_is_decoded_in_steps_and_shown_whole(tmp_path: Path,
     while not gateway.cluster.applied:
         seen.append(gateway.cluster.image.partition_count)
         await asyncio.sleep(0)
-    while not topics.applied_offset:
+    while not topics.applied:
         await asyncio.sleep(0)
     assert len(seen) > 5 and set(seen) == {0}
     assert list(gateway.cluster.image.partitions()) == list(topics.image.partitions()) == records[1:]
