@@ -208,7 +208,7 @@ class Copier:
             return
         for copy in copies:
             try:
-                copy.check_source_topic_id(metadata.require_topic(copy.assigned.topic).topic_id)
+                copy.check_source_topic_id(metadata.topic(copy.assigned.topic).topic_id)
                 copy.on_source_leader(
                     *metadata.leader_epoch_and_topic_id(copy.assigned.topic, copy.assigned.partition)[:2]
                 )

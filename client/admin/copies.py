@@ -76,7 +76,7 @@ async def _wait_for_mark_state(
         await cluster.refresh(topics)
         by_node: dict[int, dict[tuple[str, int], PartitionCopy]] = {}
         for topic in topics:
-            for index in range(len(cluster.metadata.require_topic(topic).partitions)):
+            for index in range(len(cluster.metadata.topic(topic).partitions)):
                 if (topic, index) not in ends:
                     node, _, topic_id = cluster.metadata.leader_epoch_and_topic_id(topic, index)
                     by_node.setdefault(node, {})[topic, index] = PartitionCopy(topic_id=topic_id, partition=index)

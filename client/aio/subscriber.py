@@ -468,7 +468,7 @@ class Subscriber(Generic[K, V]):
             if not partitions:
                 wanted += [TopicPartition(name, partition.index) for partition in info.partitions]
         for tp in partitions:
-            if not 0 <= tp.partition < len(self._cluster.metadata.require_topic(tp.topic).partitions):
+            if not 0 <= tp.partition < len(self._cluster.metadata.topic(tp.topic).partitions):
                 raise UnknownTopicOrPartitionError(f"topic {tp.topic!r} has no partition {tp.partition}")
         return await self._consumer.offsets_at(wanted, LATEST)
 
@@ -486,7 +486,7 @@ class Subscriber(Generic[K, V]):
 
         return await self._cluster.retrying(
             fetch_topic_once, what=f"metadata of {name!r}"
-        ) or self._cluster.metadata.require_topic(name)
+        ) or self._cluster.metadata.topic(name)
 
     def stand(self, *, finished: bool = False) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """Internal: the ``position`` of each assigned partition, and the leader epoch of the record before it (-1:

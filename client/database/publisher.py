@@ -175,7 +175,7 @@ class Publisher:
         self._producer.background.run_and_wait(cluster.refresh(names, auto_create=True))
         for name in names:
             try:
-                topic = cluster.metadata.require_topic(name)
+                topic = cluster.metadata.topic(name)
                 for partition in range(len(topic.partitions) or 1):
                     cluster.metadata.leader_id(name, partition)
                 self._check_min_insync_replicas(topic)

@@ -30,7 +30,7 @@ def find_data_loss_evidence(
     A restore also sets the group's ``committed`` offset back, so only the records between the two are in doubt.
     """
     topic, applied, run = (
-        cluster.metadata.require_topic(tp.topic),
+        cluster.metadata.topic(tp.topic),
         Applied(sql, group, tp),
         get_background_loop().run_and_wait,
     )

@@ -265,10 +265,10 @@ class Cluster:
                     return
 
     async def topic(self, name: str, *, auto_create: bool = False, fresh: bool = False) -> TopicInfo:
-        """The topic's metadata, cached unless ``fresh``. Raises the broker's error (see ``Metadata.require_topic``)."""
+        """The topic, from known metadata unless ``fresh``. Raises the broker's error (see ``Metadata.topic``)."""
         if fresh or name not in self.metadata.topics:
             await self.refresh((name,), auto_create=auto_create)
-        return self.metadata.require_topic(name)
+        return self.metadata.topic(name)
 
     async def connection(self, node: int, purpose: str = "") -> Connection:
         """Internal: the connection to this broker; opens it if necessary. Raises ConnectError."""

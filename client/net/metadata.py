@@ -95,7 +95,7 @@ class Metadata:
                 )
             self.topics[name] = TopicInfo(name, topic.topic_id, topic.is_internal, tuple(partitions))
 
-    def require_topic(self, name: str) -> TopicInfo:
+    def topic(self, name: str) -> TopicInfo:
         """The topic of this name. Raises the broker's error about the topic, or UnknownTopicOrPartitionError."""
         info = self.topics.get(name)
         if info is not None:
@@ -115,7 +115,7 @@ class Metadata:
 
     def leader_epoch_and_topic_id(self, topic: str, partition: int) -> tuple[int, int, str]:
         """(the leader's node id, its leader epoch, the topic's id). Raises what ``leader_id`` raises."""
-        info = self.require_topic(topic)
+        info = self.topic(topic)
         entry = info.partitions[partition] if 0 <= partition < len(info.partitions) else None
         if entry is None or entry.index != partition:  # a broker may leave partitions out
             entry = next((listed for listed in info.partitions if listed.index == partition), None)

@@ -37,7 +37,7 @@ class Placement:
 
     def track_topic(self, topic: str) -> int:
         """Begins to follow this topic, which must be in the metadata. Returns its number of partitions."""
-        count = self.counts[topic] = len(self._metadata.require_topic(topic).partitions)
+        count = self.counts[topic] = len(self._metadata.topic(topic).partitions)
         return count
 
     def refresh_partition_counts(self) -> None:

@@ -64,7 +64,7 @@ class FakeBroker:
         self.metadata.apply_response(heard(self.partitions), everything=True)
 
     async def topic(self, name: str, *, auto_create: bool = False) -> object:
-        return self.metadata.require_topic(name)
+        return self.metadata.topic(name)
 
     async def retrying(self, attempt: Callable[[], Awaitable[Any]], *, what: str, deadline_s: float) -> Any:
         return await attempt()
@@ -372,7 +372,7 @@ def test_a_send_does_not_overtake_one_that_waits_for_metadata(monkeypatch: pytes
 
         async def topic(name: str, *, auto_create: bool = False) -> object:
             await next(waiting).wait()
-            return broker.metadata.require_topic(name)
+            return broker.metadata.topic(name)
 
         monkeypatch.setattr(broker, "topic", topic)
         async with broker.started(linger_ms=0, max_block_ms=10) as producer:

@@ -70,9 +70,7 @@ class Pair(contextlib.ExitStack):
 
     def copy_to(self, end: int) -> None:
         now = self.run(wait_for_mirror_mark(self.here, RESTORE, [self.name]))[self.first]
-        copy = PartitionCopy(
-            topic_id=self.here.metadata.require_topic(self.name).topic_id, expected_end=now, pad_to=end
-        )
+        copy = PartitionCopy(topic_id=self.here.metadata.topic(self.name).topic_id, expected_end=now, pad_to=end)
         assert self.run(copy_records(self.here, 1, RESTORE, [copy]))[0].end == end
 
     def begin(self, end: int) -> None:

@@ -46,7 +46,7 @@ async def _fetch_topic_with_retries(cluster: Cluster, name: str) -> TopicInfo:
         await cluster.retrying(lambda: cluster.refresh((name,)), what=f"topic {name!r}")
         retry_until = retry_until or clock.now() + NEW_TOPIC_S
         try:
-            return cluster.metadata.require_topic(name)
+            return cluster.metadata.topic(name)
         except KafkaError as error:
             if not error.retriable or clock.now() >= retry_until:
                 raise
