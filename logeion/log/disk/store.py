@@ -95,7 +95,7 @@ class Store:
             return True
         return bool(point.mount_id) and self.mount_id() not in ("", point.mount_id)
 
-    def list_entries(self) -> list_entries[Entry]:
+    def list_entries(self) -> list[Entry]:
         """The directory's entries, sorted by name."""
         if self.is_blank:
             return []
