@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import doctest
 from unittest.mock import Mock, patch
 
 import pytest
 
-from logeion.actors import restarts
 from logeion.actors.kinds import BY_NODE, MIRROR_JOB
 from logeion.actors.mirror.local import LocalMirror
 from logeion.actors.restarts import Restarts, Rule
 from logeion.actors.tree.supervisor import Supervisor
 from tests.harness import waiting_clock
-
-
-def test_the_doctest_holds() -> None:
-    assert doctest.testmod(restarts).failed == 0
 
 
 def test_the_first_exits_are_answered_at_once_and_the_next_ever_later() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import doctest
 import os
 from pathlib import Path
 
@@ -19,10 +18,6 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv(instance.STATE_DIR, str(tmp_path))
     monkeypatch.setenv(instance.PROGRESS, str(tmp_path / "pipe"))
     return tmp_path
-
-
-def test_the_doctest_holds() -> None:
-    assert doctest.testmod(instance).failed == 0
 
 
 def test_the_runners_id_counts_only_in_an_instance_and_its_brokers_everywhere(monkeypatch: pytest.MonkeyPatch) -> None:

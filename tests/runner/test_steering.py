@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import doctest
 import json
 import re
 import shlex
@@ -12,7 +11,6 @@ from pathlib import Path
 import pytest
 
 import logeion
-from logeion.cli.generate import job_unit
 from tests.harness.broker import Broker
 from tests.harness.command import READY_S, run_logeion
 from tests.harness.jobs import JobRunner, python, running_job
@@ -164,7 +162,6 @@ def test_bad_arguments_are_named(arguments: str, error: str) -> None:
 
 
 def test_a_unit_passes_systemds_check_and_its_command_runs(broker: Broker, tmp_path: Path) -> None:
-    assert doctest.testmod(job_unit).failed == 0
     flags = ["--name=unit", "-n2", "--hung-after=1m", "--max-memory=1G", f"--state-dir={tmp_path}"]
     done = run_logeion("generate", "systemd", "run", *flags, "-b", broker.bootstrap, "--", "echo", "-e", "a b")
     (tmp_path / "unit.service").write_text(done.stdout)

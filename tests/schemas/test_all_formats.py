@@ -158,3 +158,12 @@ def test_a_payload_may_look_like_a_protobuf_path(payload: bytes) -> None:
     assert parse_wire_format(encode_schema_prefix(1) + payload).payload_and_indexes(
         "PROTOBUF", nested().message_index_paths
     ) == (payload, (0,))
+
+
+def test_moving_the_maps_last_drops_the_cached_index_paths() -> None:
+    schema = parse_schema(
+        "PROTOBUF", 'syntax = "proto3"; message A { map<string, int32> m = 1; message B { message C {} } }'
+    )
+    before = schema.message_index_paths
+    moved = schema.with_maps_last()
+    assert moved.message_index_paths == frozenset(moved.record_index_paths()) != before

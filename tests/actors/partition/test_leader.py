@@ -256,7 +256,7 @@ async def test_a_compaction_that_cannot_be_undone_ends_the_replica(tmp_path: Pat
         leader.log.store.files = Files()
 
 
-@pytest.mark.parametrize("call", ["duplicate", "sync_dir"])
+@pytest.mark.parametrize("call", ["duplicate_descriptor", "sync_dir"])
 def test_a_sync_that_finds_no_descriptor_ends_the_replica_but_does_not_condemn_its_directory(
     tmp_path: Path, call: str
 ) -> None:

@@ -182,3 +182,17 @@ async def test_a_later_actor_does_not_trust_an_image_that_has_fallen_behind(
     await until(lambda: later.told)
     assert later.told == [end]
     controller.listener.close()
+
+
+@pytest.mark.anyio
+async def test_a_commit_drops_the_cached_partition_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logeion.actors.tree.worker.load_shell_class", lambda kind: Reader)
+    controller, worker = Controller(tmp_path), worker_in(tmp_path)
+    controller.end = controller.committed = 1
+    reader = await reader_in(worker, 1)
+    await until(lambda: reader.told)
+    assert reader.topics.topic_ids_and_partition_counts == {}
+    controller.learn(len(RECORDS))
+    await until(lambda: len(RECORDS) in reader.told)
+    assert "orders" in reader.topics.topic_ids_and_partition_counts
+    controller.listener.close()
