@@ -71,7 +71,7 @@ class Component:
         for task in self.tasks:
             task.cancel()
 
-    def call_later(self, seconds: float, callback: Callable[..., object], *arguments: object) -> asyncio.TimerHandle:
+    def start_timer(self, seconds: float, callback: Callable[..., object], *arguments: object) -> asyncio.TimerHandle:
         """Call back once, after this time. ``Alarm`` is for a deadline that moves."""
         return self.loop.call_later(seconds, callback, *arguments)
 

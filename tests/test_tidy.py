@@ -243,7 +243,7 @@ def test_in_a_worker_only_coroutines_take_the_running_loop() -> None:
         if not any(keyword.arg == "loop" for keyword in call.keywords)
     }
     # Only coroutines call these.
-    assert found == {"actors/lanes/lookups.py:to_node", "actors/mirror/copier.py:__init__"}
+    assert found == {"actors/lanes/lookups.py:verify_peer_node", "actors/mirror/copier.py:__init__"}
 
 
 def imports_of(path: Path) -> set[str]:

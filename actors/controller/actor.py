@@ -500,7 +500,7 @@ class ControllerShell(Shell):
         ):
             lane.reply(request, m.Refused(code=NotControllerError.code, reason=refusal))
         elif not self.subscribers.subscribe(lane, request, message.from_offset, message.packed):
-            self.call_later(BEHIND_S, self.subscribers.log_wait_reason, lane)
+            self.start_timer(BEHIND_S, self.subscribers.log_wait_reason, lane)
 
     @handles(*get_args(Question))
     def on_request(self, lane: Lane, request: int, message: Question) -> None:

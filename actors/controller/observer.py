@@ -88,7 +88,7 @@ class Observer(Component):
 
     def _on_lane_opened(self, lane: Lane) -> None:
         self._leaderless_since, self._subscribed = self.loop.time(), False
-        self.call_later(PING_S, self._ping_or_leave_voter, lane)
+        self.start_timer(PING_S, self._ping_or_leave_voter, lane)
 
     def _ping_or_leave_voter(self, lane: Lane) -> None:
         """Leave a voter that has known of no leader for too long, and ping any other."""
@@ -101,14 +101,14 @@ class Observer(Component):
             lane.call(Ping(), on_reply=partial(self._on_pong, lane), timeout_s=self._silent_s)
         else:
             # A ping would wait behind the first answer, which may be a large snapshot.
-            self.call_later(PING_S, self._ping_or_leave_voter, lane)
+            self.start_timer(PING_S, self._ping_or_leave_voter, lane)
 
     def _on_pong(self, lane: Lane, reply: AnyMessage | LaneError) -> None:
         """A refusal is a sign of life, too: the Controllers of earlier releases refuse pings."""
         if isinstance(reply, LaneTimeout):
             lane.close(f"the voter has not answered for {self._silent_s:.1f} s")
         else:
-            self.call_later(PING_S, self._ping_or_leave_voter, lane)
+            self.start_timer(PING_S, self._ping_or_leave_voter, lane)
 
     def _receive_commit(self, committed: Committed) -> None:
         self._subscribed, self._slow_dials = True, 0

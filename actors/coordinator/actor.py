@@ -223,7 +223,7 @@ class CoordinatorShell(StateLogShell):
 
     def _exit_when_disconnected(self, deadline: float) -> None:
         if self.listener is not None and self.listener.lanes and self.loop.time() < deadline:
-            self.call_later(0.01, self._exit_when_disconnected, deadline)
+            self.start_timer(0.01, self._exit_when_disconnected, deadline)
             return
         log.log(logging.DEBUG if UPKEEP in self.spec.configs else logging.INFO, "%s is idle and ends", self.spec.actor)
         self.system.exit(EXIT_IDLE)

@@ -105,7 +105,7 @@ class GroupService(Component):
         self._resolve_in_doubt_later()
         if upkeep:
             self._touched = -math.inf
-        self.call_later(0.0 if upkeep else self._idle_s, self._deciding.add_call, self._stop_if_idle)
+        self.start_timer(0.0 if upkeep else self._idle_s, self._deciding.add_call, self._stop_if_idle)
 
     # Requests
 
@@ -265,7 +265,7 @@ class GroupService(Component):
     def _start_in_doubt_timer(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
         yield None
-        self.call_later(
+        self.start_timer(
             SETTLE_S, self._deciding.add_call, partial(self._resolve_in_doubt_offsets, asked, self._writer.made)
         )
 
@@ -331,7 +331,7 @@ class GroupService(Component):
         rest = self._touched + self._idle_s - self.loop.time()
         if rest > 0 or not self.machine.has_no_members:
             backoff_s = min(self.loop.time() - self._began, self._grace_s) if not self.machine.has_no_members else 0.0
-            self.call_later(
+            self.start_timer(
                 max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.add_call, self._stop_if_idle
             )
             return
@@ -343,4 +343,4 @@ class GroupService(Component):
         if self._writer.done == self._writer.made and not self._waiting and not self._line.job_count:
             self._went_idle()
         else:
-            self.call_later(0.01 if self._writer.refusal is None else 1.0, self._stop_when_drained)
+            self.start_timer(0.01 if self._writer.refusal is None else 1.0, self._stop_when_drained)

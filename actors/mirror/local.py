@@ -156,7 +156,7 @@ class LocalMirror(Component):
         restarts = Restarts(MIRROR_JOB)
         while True:
             # A failure stays visible until the job has run for a while, so that an alert sees one that repeats.
-            recovered = self.call_later(RECOVERED_S, self._failures.pop, what, "")
+            recovered = self.start_timer(RECOVERED_S, self._failures.pop, what, "")
             try:
                 await job()
             except Exception as error:

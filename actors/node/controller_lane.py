@@ -80,10 +80,10 @@ class ControllerLane(Component):
         if isinstance(reply, m.NodeRegistered):
             self._step(reply)
         elif _error_code(reply) == BrokerNotAvailableError.code:
-            self.call_later(LONGEST_S, self.register_node)
+            self.start_timer(LONGEST_S, self.register_node)
         elif self._lane.lane is not None:
             log.warning("the controller did not register this node: %s", reply)
-            self.call_later(REGISTER_AGAIN_S, self.register_node)
+            self.start_timer(REGISTER_AGAIN_S, self.register_node)
 
     def send_request(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
         """Send a request. The answer or the failure becomes an event, never before this returns."""

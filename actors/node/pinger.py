@@ -50,7 +50,7 @@ class Pinger(Component):
 
     def _schedule_activity_check(self, ping: SendPing, pid: int) -> None:
         self._cancel_activity_check(ping)
-        self._looks[ping] = self.call_later(LOOK_S, self._report_process_activity, ping, pid)
+        self._looks[ping] = self.start_timer(LOOK_S, self._report_process_activity, ping, pid)
 
     def _report_process_activity(self, ping: SendPing, pid: int) -> None:
         states, ticks = self.process_activity(pid)
@@ -60,7 +60,7 @@ class Pinger(Component):
     def process_activity(self, pid: int) -> tuple[str, int]:
         """What a process does. Thousands of its actors may owe an answer: one look counts for all of them."""
         if not self._activities:
-            self.call_later(LOOK_S / 2, self._activities.clear)
+            self.start_timer(LOOK_S / 2, self._activities.clear)
         if pid not in self._activities:
             self._activities[pid] = self._system.process_activity(pid)
         return self._activities[pid]

@@ -377,7 +377,7 @@ class QueueShell(CompanionShell):
             machine.locked.all or machine.archiving.all or not self.writer.is_fully_stored
         )
         if has_work or self._hungry or self._wishes or self.loop.time() < self._used_at + idle_s:
-            self.call_later(max(idle_s / 2, AGAIN_S), self._end_if_idle)
+            self.start_timer(max(idle_s / 2, AGAIN_S), self._end_if_idle)
         else:
             self._shut_down("it is idle")
 
@@ -388,7 +388,7 @@ class QueueShell(CompanionShell):
         self.report_state("stopping", IDLE)
         if self.listener is not None:
             self.listener.close()
-        self.call_later(GOODBYE_S, self.system.exit, EXIT_IDLE)
+        self.start_timer(GOODBYE_S, self.system.exit, EXIT_IDLE)
 
 
 def _refuse(lane: Lane, request: int, error: errors.KafkaError) -> None:

@@ -62,7 +62,7 @@ class Batches(Component):
         self.damage: tuple[Exception, int] | None = None
         self._system = system
         self._on_loaded = on_loaded
-        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=self.call_later))
+        self._view = LogView(directory, descriptors=Descriptors(system.files, limit=8, later=self.start_timer))
         self._cold = ColdReads(system)
         self._remote_reads = RemoteReads(system, run_dir)
         self._remote = RemoteView(self._remote_reads, key, state.epoch, self._on_downloaded)

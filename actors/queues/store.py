@@ -109,7 +109,7 @@ class StoreShell(StateLogShell):
         self._forget_deleted_topics()
         reply = partial(lane.reply, request, step.answer)
         self.writer.call_when_committed(
-            partial(self.call_later, LEASE_OVER_S, reply) if step.leased else reply, partial(lane.reply, request)
+            partial(self.start_timer, LEASE_OVER_S, reply) if step.leased else reply, partial(lane.reply, request)
         )
 
     def _on_topics_changed(self) -> None:

@@ -110,7 +110,7 @@ class Checkers(Component):
         except BaseException:
             self._kill_and_wait(child)
             raise
-        child.idle = self.call_later(IDLE_S, self._stop_idle_checker, child)
+        child.idle = self.start_timer(IDLE_S, self._stop_idle_checker, child)
         self._idle.append(child)
         return result
 

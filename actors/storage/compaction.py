@@ -98,7 +98,7 @@ class Compaction(Component):
     def schedule_next(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
         if self._log.config.compact and not self._log.is_suspended and self._line is None and self._timer is None:
-            self._timer = self.call_later(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.start_now)
+            self._timer = self.start_timer(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.start_now)
             self._soon = False
 
     def start_now(self) -> None:
@@ -146,7 +146,7 @@ class Compaction(Component):
             log.warning("%s", self.backlog_warning)
         if self._line is not None:
             self.pacer.set_urgency(self._line, self._backlog.urgency)
-        self._measure_timer = self.call_later(
+        self._measure_timer = self.start_timer(
             MEASURE_S, self._measure_backlog, of.active_segment.base, of.active_segment.size
         )
 

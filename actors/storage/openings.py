@@ -57,7 +57,7 @@ class Openings(Component):
         self._unused[actor] = None
         if not self._has_idle_timer:
             self._has_idle_timer = True
-            self.call_later(UNUSED_S, self._open_one_if_idle)
+            self.start_timer(UNUSED_S, self._open_one_if_idle)
 
     def cancel_idle_open(self, actor: Unopened) -> None:
         """Remove this log from those that are opened in the background."""
@@ -87,4 +87,4 @@ class Openings(Component):
             run_as_actor(actor.loop, actor.open_log_now)
         self._has_idle_timer = bool(self._unused)
         if self._has_idle_timer:
-            self.call_later(PAUSE_S, self._open_one_if_idle)
+            self.start_timer(PAUSE_S, self._open_one_if_idle)

@@ -129,7 +129,7 @@ class RemoteView:
         self._failures[offset] = reply
         if len(self._failures) > PLACES_MAX:
             del self._failures[next(iter(self._failures))]
-        self._reads.call_later(AGAIN_S, self._finish_request, offset)
+        self._reads.start_timer(AGAIN_S, self._finish_request, offset)
 
     def _finish_request(self, offset: int) -> None:
         self._asked.remove(offset)

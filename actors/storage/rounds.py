@@ -27,7 +27,7 @@ class Rounds(Component):
         """Visit the actor of this loop from the next round on."""
         self._visits[visit] = loop
         if self._timer is None:
-            self._timer = self.call_later(self._round_s, self._start_round)
+            self._timer = self.start_timer(self._round_s, self._start_round)
 
     def unregister(self, visit: Callable[[], None]) -> None:
         """Visit this actor no more."""
@@ -41,6 +41,6 @@ class Rounds(Component):
             if visit in self._visits:
                 run_as_actor(self._visits[visit], visit)
         if first + VISITS < len(visits):
-            self._timer = self.call_later(PAUSE_S, self._visit_next_actors, visits, first + VISITS)
+            self._timer = self.start_timer(PAUSE_S, self._visit_next_actors, visits, first + VISITS)
         else:
-            self._timer = self.call_later(self._round_s, self._start_round) if self._visits else None
+            self._timer = self.start_timer(self._round_s, self._start_round) if self._visits else None

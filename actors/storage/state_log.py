@@ -282,7 +282,7 @@ class StateWriter(Component):
                 self._on_failed(reply)
                 return
             if self._held and not self._under_way:
-                self.call_later(self._backoff.next_delay_s(), self._retry_held_batch)
+                self.start_timer(self._backoff.next_delay_s(), self._retry_held_batch)
 
         timeout_s = APPEND_MS / 1000 + 1.0
         self._suspicion.call_with_hang_detection(

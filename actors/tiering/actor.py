@@ -47,7 +47,7 @@ class TieringShell(Shell):
     def _on_metadata_applied(self, message: m.Committed) -> None:
         if message.records and not self._will_follow:
             self._will_follow = True
-            self.call_later(FOLLOW_S, self._apply_metadata)
+            self.start_timer(FOLLOW_S, self._apply_metadata)
 
     def _apply_metadata(self) -> None:
         self._will_follow = False

@@ -68,7 +68,7 @@ class TransactionShell(StateLogShell):
         self.machine.expiry_delay.begin(self.loop.time())
         self.listen(transactions_socket_name(spec.topic_id, spec.partition))
         self._apply_effects(effects)
-        self.call_later(IDLE_TICK_S, self._on_idle_timer)
+        self.start_timer(IDLE_TICK_S, self._on_idle_timer)
 
     def _load_transactions(self, newest: dict[bytes, bytes | None]) -> Steps[list[Effect]]:
         effects: list[Effect] = []
@@ -100,13 +100,13 @@ class TransactionShell(StateLogShell):
         self._apply_effects(self.machine.on_records_committed(end))
 
     def _on_idle_timer(self) -> None:
-        self.call_later(IDLE_TICK_S, self._on_idle_timer)
+        self.start_timer(IDLE_TICK_S, self._on_idle_timer)
         self._schedule_timeout_check()
 
     def _schedule_timeout_check(self) -> None:
         if not self._ticking:
             self._ticking = True
-            self.call_later(TICK_S, self._check_timeouts, self.loop.time() + TICK_S)
+            self.start_timer(TICK_S, self._check_timeouts, self.loop.time() + TICK_S)
 
     def _check_timeouts(self, planned: float) -> None:
         """A late tick ends only what was due at its planned time: a commit may lie unread since then.

@@ -66,7 +66,7 @@ class Markers(Component):
         for _ in range(min(TOGETHER, len(unsent), WINDOW - self._unanswered[mark.transactional_id])):
             self._send_marker(mark, unsent.pop(), 0)
         if unsent:
-            self.call_later(BETWEEN_S, self._send_next_markers, mark, unsent)
+            self.start_timer(BETWEEN_S, self._send_next_markers, mark, unsent)
 
     def _send_marker(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
         topics, transaction = self._topics, mark.transaction
@@ -109,7 +109,7 @@ class Markers(Component):
         failures += 1
         if not failures % WARN_EVERY:
             log.warning("%s-%d still lacks the marker of %r: %s", *partition, mark.transactional_id, cause)
-        self.call_later(
+        self.start_timer(
             backoff_delay_s(failures, PAUSE_S, PAUSE_MAX_S, GROWTH), self._send_marker, mark, partition, failures
         )
 

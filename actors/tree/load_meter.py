@@ -41,7 +41,7 @@ class LoadMeter(Component):
         self._start_period(was_busy=False)
 
     def _start_period(self, *, was_busy: bool) -> None:
-        self.call_later(PERIOD_S, self._measure_cpu_load, self.loop.time(), time.process_time(), was_busy)
+        self.start_timer(PERIOD_S, self._measure_cpu_load, self.loop.time(), time.process_time(), was_busy)
 
     def _measure_cpu_load(self, began: float, cpu_s: float, was_busy: bool) -> None:
         load = (time.process_time() - cpu_s) / (self.loop.time() - began)

@@ -57,7 +57,7 @@ class Port(Component):
             start_accepting_tcp(self.loop, sock, partial(self._claim_connection_slot, listener), most)
         self._idle_s = self._limits.idle_ms / 1000
         if self._idle_s:
-            self._sweeping = self.call_later(self._idle_s / 4, self._close_idle_connections)
+            self._sweeping = self.start_timer(self._idle_s / 4, self._close_idle_connections)
 
     @property
     def addresses(self) -> list[str]:
@@ -204,7 +204,7 @@ class Port(Component):
         self._node.adjust_count(host, -1)
 
     def _close_idle_connections(self) -> None:
-        self._sweeping = self.call_later(self._idle_s / 4, self._close_idle_connections)
+        self._sweeping = self.start_timer(self._idle_s / 4, self._close_idle_connections)
         oldest = self.loop.time() - self._idle_s
         for connection in [connection for connection in self.connections if connection.idle_since < oldest]:
             connection.close(f"idle for {self._idle_s:.0f} s")

@@ -152,7 +152,7 @@ class NodeLimits(Component):
     def _record_quota_usage(self, bucket: m.BucketId, seconds: float) -> None:
         if self._others:
             if not self._taken:
-                self.call_later(REPORT_S, self._broadcast_usage)
+                self.start_timer(REPORT_S, self._broadcast_usage)
             self._taken[bucket] = self._taken.get(bucket, 0.0) + seconds
 
     def _broadcast_usage(self) -> None:

@@ -157,7 +157,7 @@ class Throttle:
         if end > now and not self.paused:
             self.paused = True
             self._limits.throttled += 1
-            self._cluster.call_later(min(end - now, LOOK_S), self._resume_if_pause_over, now)
+            self._cluster.start_timer(min(end - now, LOOK_S), self._resume_if_pause_over, now)
 
     def _remaining_pause_s(self) -> float:
         """The rest of the pause. A quota that was changed or removed has no pause."""
@@ -177,4 +177,4 @@ class Throttle:
             self._cluster.limit_reports.end_wait(self)
             self._connection.close(f"above its quota for {LONGEST_S:.0f} s")
         else:
-            self._cluster.call_later(min(left_s, LOOK_S), self._resume_if_pause_over, began)
+            self._cluster.start_timer(min(left_s, LOOK_S), self._resume_if_pause_over, began)

@@ -254,7 +254,7 @@ class FetchCall(ShareCall):
         if self._timer is not None:
             self._timer.cancel()
         # One millisecond later, so that rounding never wakes the fetch before its time.
-        self._timer = self._cluster.call_later(until + 0.001 - self._cluster.loop.time(), self.respond_when_ready)
+        self._timer = self._cluster.start_timer(until + 0.001 - self._cluster.loop.time(), self.respond_when_ready)
 
     def _unregister_waiter(self) -> None:
         for link in self._waiting_at:

@@ -178,7 +178,9 @@ class QueueLinks:
         self.pool: LanePool[QueueLink] = LanePool(
             cluster.loop, self._start_and_dial_queue, on_closed=QueueLink.on_lane_lost
         )
-        self.cutter: BatchCutter = BatchCutter(cluster.config.memory_budget().job_batch_cache_bytes, cluster.call_later)
+        self.cutter: BatchCutter = BatchCutter(
+            cluster.config.memory_budget().job_batch_cache_bytes, cluster.start_timer
+        )
         self._prepare = prepare
         self._links: dict[tuple[str, Key], QueueLink] = {}
         self._log_limit = LogLimit(cluster.loop.time)

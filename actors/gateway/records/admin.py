@@ -74,7 +74,7 @@ async def delete_records(
                 places.release()
 
         await places.acquire()
-        timer = cluster.call_later(patience_s, release_slot)
+        timer = cluster.start_timer(patience_s, release_slot)
         try:
             return await trim_partition(which)
         finally:

@@ -148,4 +148,4 @@ class FollowerReads:
             self._lanes.close_when_drained(key, reason)
             watched.source.close_files()
             watched.source.wake_all_waiters()
-            self._cluster.call_later(AGAIN_S, self._watched.pop, key)
+            self._cluster.start_timer(AGAIN_S, self._watched.pop, key)

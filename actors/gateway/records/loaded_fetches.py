@@ -111,6 +111,6 @@ class LoadedFetches:
     def _on_loaded(self, exchange: Exchange, send: Callable[[], None]) -> None:
         self._sending[exchange] = (
             self._cluster.loop.time(),
-            self._cluster.call_later(SEND_S, partial(self.release_response_memory, exchange)),
+            self._cluster.start_timer(SEND_S, partial(self.release_response_memory, exchange)),
         )
         send()

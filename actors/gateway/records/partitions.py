@@ -202,7 +202,7 @@ class Partitions:
         if partition.leader == self.cluster.node:
             link.on_leadership_regained()
         elif looks and any(part.producer_id < 0 for part in link.held_batches.in_flight_batches()):
-            self.cluster.call_later(DEPOSED_LOOK_S, self._sync_link_with_metadata, link, looks - 1)
+            self.cluster.start_timer(DEPOSED_LOOK_S, self._sync_link_with_metadata, link, looks - 1)
         else:
             link.on_leadership_lost(partition)
 

@@ -67,7 +67,7 @@ async def handle_large_produce(partitions: Partitions, exchange: Exchange, reque
             due += step_s
             if call.remaining > window and loop.time() < due:
                 progress.clear()
-                timer = call.cluster.call_later(STUCK_S, progress.set)
+                timer = call.cluster.start_timer(STUCK_S, progress.set)
                 await progress.wait()
                 timer.cancel()
                 if call.remaining > window:

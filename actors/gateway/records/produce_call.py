@@ -49,11 +49,11 @@ class Outcomes:
         """Note a refused batch, so that later batches of its producer are refused too."""
         self.refusals.record_refusal(producer, sequence)
         if self._aging is None:
-            self._aging = self.cluster.call_later(AGE_S, self._age_refusals)
+            self._aging = self.cluster.start_timer(AGE_S, self._age_refusals)
 
     def _age_refusals(self) -> None:
         self.refusals.age_and_expire()
-        self._aging = self.cluster.call_later(AGE_S, self._age_refusals) if len(self.refusals) else None
+        self._aging = self.cluster.start_timer(AGE_S, self._age_refusals) if len(self.refusals) else None
 
     def close(self) -> None:
         """Cancel the timer."""

@@ -60,9 +60,9 @@ class Sources:
     def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
         shares = open_file_budget()
-        self.descriptors: Descriptors = Descriptors(cluster.system.files, limit=shares.logs, later=cluster.call_later)
+        self.descriptors: Descriptors = Descriptors(cluster.system.files, limit=shares.logs, later=cluster.start_timer)
         self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
-        self.tails: Tails = Tails(cluster.call_later, cluster.config.memory_budget().tail_cache_bytes)
+        self.tails: Tails = Tails(cluster.start_timer, cluster.config.memory_budget().tail_cache_bytes)
         self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
         self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.
@@ -220,7 +220,7 @@ class FetchSource:
                 return
             self._asking.append(done)
             if self._late is None:
-                self._late = self._cluster.call_later(STATE_S, self.on_leader_unreachable)
+                self._late = self._cluster.start_timer(STATE_S, self.on_leader_unreachable)
             link.ensure_connecting()
             return
 

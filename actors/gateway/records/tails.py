@@ -57,7 +57,7 @@ class Tail:
 
 
 class Tails:
-    """Keeps all tails of a gateway within ``limit`` bytes. ``later`` is ``Component.call_later``."""
+    """Keeps all tails of a gateway within ``limit`` bytes. ``later`` is ``Component.start_timer``."""
 
     def __init__(self, later: Callable[[float, Callable[[], None]], object], limit: int) -> None:
         self._generation_bytes = limit // 2

@@ -136,7 +136,7 @@ class Transactions(CoordinatorTopic):
                 return
             error = to_kafka_error(reply, COORDINATOR)
             if error.retriable and until - loop.time() > 2 * AGAIN_S:
-                self._cluster.call_later(AGAIN_S, self._send_add_partitions, message, done, until)
+                self._cluster.start_timer(AGAIN_S, self._send_add_partitions, message, done, until)
                 return
             if isinstance(error, errors.ProducerFencedError):
                 error = errors.InvalidProducerEpochError(str(error))

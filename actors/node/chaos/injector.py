@@ -124,7 +124,7 @@ class Injector:
             self._end_pause_faults(target)
         if fault.seconds:
             self.active[fault.id], self._keys[fault.id] = fault, key
-            self._timers[fault.id] = self._shell.call_later(fault.seconds, self._end_fault, fault.id)
+            self._timers[fault.id] = self._shell.start_timer(fault.seconds, self._end_fault, fault.id)
         if self._local_targets(fault):
             log.warning("on purpose: %s", fault.text)
         try:
@@ -158,7 +158,7 @@ class Injector:
         except OSError as error:
             raise LaneError("the node is still starting, or is stopping") from error
         outage = node_faults.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
-        self._shell.call_later(ANSWER_FIRST_S, node_faults.send_outage_request, command, outage)
+        self._shell.start_timer(ANSWER_FIRST_S, node_faults.send_outage_request, command, outage)
         # This Node runs again only after the outage, however soon that ends.
         self._end_fault_for_target(fault, Target(self._node))
 
@@ -172,11 +172,11 @@ class Injector:
         if verb == "flip":
             await inject_bit_flip(self._repairs, actor)
         elif verb == "crash" and actor == shell.spec.actor:
-            shell.call_later(ANSWER_FIRST_S, raise_injected_crash)
+            shell.start_timer(ANSWER_FIRST_S, raise_injected_crash)
         elif worker is not None or verb not in SIGNALS:
             await self.inject_actor_fault(m.InjectActorFault(actor=actor, how=cast(m.How, verb)))
         elif actor in (shell.spec.actor, f"supervisor/{self._node}"):
-            shell.call_later(ANSWER_FIRST_S, signals.send_signal, [pid], SIGNALS[verb])
+            shell.start_timer(ANSWER_FIRST_S, signals.send_signal, [pid], SIGNALS[verb])
         else:
             if verb == "pause":
                 self._save_paused_pids(self._inspector.stopped | {pid})
@@ -205,7 +205,7 @@ class Injector:
         for place in away:
             await asyncio.to_thread(node_faults.end_remote_outage, *place)
             # An outage that was ordered just now may not have begun.
-            self._shell.call_later(
+            self._shell.start_timer(
                 AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end_remote_outage, *place
             )
 

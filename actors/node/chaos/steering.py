@@ -169,7 +169,7 @@ class NodeSteering(Component):
         if order.dry_run:
             command.close()
         else:
-            self.call_later(ANSWER_FIRST_S, node_faults.send_outage_request, command, node_faults.Stop(order.restart))
+            self.start_timer(ANSWER_FIRST_S, node_faults.send_outage_request, command, node_faults.Stop(order.restart))
 
     # Between Nodes
 

@@ -37,7 +37,7 @@ class HttpsAcceptor(Component):
 
     def _accept_connection(self, bound: socket.socket) -> None:
         self.loop.remove_reader(bound)
-        self.call_later(PAUSE_S, self._resume_accepting, bound)
+        self.start_timer(PAUSE_S, self._resume_accepting, bound)
         try:
             sock, _ = bound.accept()
         except OSError:

@@ -61,7 +61,7 @@ class CertificateWatch(Component):
         return list(self._logged_at)
 
     def _on_timer(self) -> None:
-        self.call_later(CHECK_S, self._on_timer)
+        self.start_timer(CHECK_S, self._on_timer)
         self._start_check()
 
     def _start_check(self) -> asyncio.Task[None]:

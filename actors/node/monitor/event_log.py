@@ -43,7 +43,7 @@ class EventLog(Component):
             self._dropped += 1
         else:
             if not self._waiting:
-                self.call_later(PERIOD_S, self._on_timer)
+                self.start_timer(PERIOD_S, self._on_timer)
             self._waiting.append(event)
 
     def _flush(self) -> None:
@@ -53,7 +53,7 @@ class EventLog(Component):
     def _on_timer(self) -> None:
         self._write_next_batch()
         if self._waiting:
-            self.call_later(PERIOD_S, self._on_timer)
+            self.start_timer(PERIOD_S, self._on_timer)
         else:
             self.close()
 

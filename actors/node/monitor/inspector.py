@@ -195,7 +195,7 @@ class Inspector:
 
     def _process_memory_bytes(self, pid: int) -> int:
         if not self._memory:
-            self._shell.call_later(MEMORY_S, self._memory.clear)
+            self._shell.start_timer(MEMORY_S, self._memory.clear)
         if pid not in self._memory:
             self._memory[pid] = host.memory_used_bytes([pid])
         return self._memory[pid]

@@ -36,7 +36,7 @@ class LimitReports(Component):
         self.waits[who] = began, setting, cause
         if not self._has_timer:
             self._has_timer = True
-            self.call_later(REPORT_S, self._report_long_waits)
+            self.start_timer(REPORT_S, self._report_long_waits)
 
     def end_wait(self, who: Hashable) -> None:
         """``who`` goes on, or is gone. It need not have waited."""
@@ -52,4 +52,4 @@ class LimitReports(Component):
                 self._tell_node(LimitReached(setting=setting, cause=cause, waited_s=now - began))
         self._has_timer = bool(self.waits)
         if self._has_timer:
-            self.call_later(REPORT_S, self._report_long_waits)
+            self.start_timer(REPORT_S, self._report_long_waits)

@@ -100,7 +100,7 @@ class World:
     def spawn(self, work):
         return self.loop.create_task(work)
 
-    def call_later(self, seconds, callback, *arguments):
+    def start_timer(self, seconds, callback, *arguments):
         return self.loop.call_later(seconds, callback, *arguments)
 
     @property

@@ -58,7 +58,7 @@ async def test_the_last_sync_of_a_log_does_not_hold_up_the_neighbours(tmp_path: 
             self.syncer = LogSyncer(self.log, system, done=print, fatal=print, syncs=shell.syncs)
             self.commits = Commits(self.log, system.loop)
             self.upkeep = Upkeep(self.log, system, name="t", syncer=self.syncer, moved=print, fatal=print)
-            self.halt = self.upkeep.close
+            self.stop_log_work = self.upkeep.close
 
     loop = asyncio.get_running_loop()
     system = System(loop)
