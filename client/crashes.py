@@ -26,6 +26,8 @@ Reader = threading.Thread | asyncio.Task[Any]
 _groups: WeakKeyDictionary[Reader, set[str]] = WeakKeyDictionary()
 # The groups of which a reader has had an exception, since the last one began to read.
 _failed: set[str] = set()
+# By pid, because a forked child may inherit a held lock.
+_install_locks: dict[int, threading.Lock] = {}
 
 
 def register_reader(group: str | None, task: asyncio.Task[Any] | None = None) -> None:
@@ -65,7 +67,9 @@ def _crash_report_for(group: str) -> instance.Progress:
 @functools.lru_cache(maxsize=1024)
 def _clear_earlier_crash_report(pid: int, group: str) -> None:
     """Withdraws the report of another process of this instance: the program may have replaced a crashed child."""
-    _install_crash_hooks(pid)
+    # A cache alone lets a second thread in while the first call runs.
+    with _install_locks.setdefault(pid, threading.Lock()):
+        _install_crash_hooks(pid)
     _crash_report_for(group).close()
 
 

@@ -71,6 +71,15 @@ while not os.path.exists("crash"):
     time.sleep(0.05)
 raise RuntimeError
 """
+BEGIN_TOGETHER = """
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from logeion.client import crashes
+barrier = threading.Barrier(16)
+with ThreadPoolExecutor(16) as pool:
+    list(pool.map(lambda _: crashes.register_reader(str(barrier.wait())), range(16)))
+print([thread.name for thread in threading.enumerate()].count("logeion-crashes"))
+"""
 WAITS_FOR_A_COMMAND = """
 import pathlib, signal, subprocess
 signal.signal(signal.SIGTERM, lambda *_: pathlib.Path("asked").touch())
@@ -78,6 +87,11 @@ subprocess.Popen(["sleep", "3600"])
 status = subprocess.call("touch begun; until [ -e asked ]; do sleep 0.05; done", shell=True)
 pathlib.Path("status").write_text(str(status))
 """
+
+
+def test_readers_that_begin_together_share_one_watcher():
+    environment = os.environ | {"LOGEION_INSTANCE": "job.here.0"}
+    assert subprocess.check_output(python(BEGIN_TOGETHER), env=environment, text=True) == "1\n"
 
 
 def test_a_crashed_reader_counts_as_hung_until_another_takes_over(broker, client, tmp_path):
