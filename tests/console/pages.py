@@ -89,3 +89,9 @@ def log_in(page: Page, user: str, password: str) -> None:
     fill(page, {"User": user, "Password": password})
     submit(page)
     expect(page.locator("header .user")).to_have_text(user)
+
+
+def open_token_link(page: Page, token: str) -> None:
+    """Waits until the page has taken the token: an open page reads its address only in a later event."""
+    page.goto(f"/#token={token}")
+    page.wait_for_url(lambda url: token not in url)

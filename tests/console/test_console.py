@@ -19,7 +19,7 @@ import logeion
 from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
 from tests.console import dashboards
-from tests.console.pages import MARKUP, click, fill, row, slow_move, submit, watched
+from tests.console.pages import MARKUP, click, fill, open_token_link, row, slow_move, submit, watched
 from tests.harness.browser import PHONE, address, chromium, running, token
 from tests.harness.group_offsets import commit
 from tests.harness.mirror_pairs import with_source
@@ -214,7 +214,7 @@ def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Clus
     expect(row(page, MARKUP)).to_contain_text("CompleteAbort")
     page.goto(f"/#/records?topic={topic}")
     expect(page.locator("td.value")).to_contain_text(["aborts its", "aborteddropped", "commits its", "committedkept"])
-    page.goto(f"/#token={token(nodes)}")
+    open_token_link(page, token(nodes))
     page.goto(f"/#/record?topic={topic}&partition=0&offset=2")
     expect(page.locator("main .badge")).to_have_text("aborted")
     click(page, "Send again")
@@ -251,7 +251,7 @@ def test_two_clicks_find_the_consumer_that_lags(page: Page, nodes: Cluster) -> N
 
 def test_one_click_finds_the_actor_that_keeps_crashing(page: Page, nodes: Cluster) -> None:
     topic = nodes.topic(replication_factor=1)
-    page.goto(f"/#token={token(nodes)}")
+    open_token_link(page, token(nodes))
     assert token(nodes) not in page.url
     for _ in range(3):
         nodes.kill(nodes.actor(f"partition/{topic}-0"))
@@ -268,7 +268,7 @@ def test_one_click_finds_the_actor_that_keeps_crashing(page: Page, nodes: Cluste
 
 def test_a_reassignment_shows_how_far_it_is(page: Page, nodes: Cluster) -> None:
     with slow_move(nodes) as topic:
-        page.goto(f"/#token={token(nodes)}")
+        open_token_link(page, token(nodes))
         click(page, "Show the progress")
         expect(row(page, f"{topic}-0")).to_contain_text("4 MB")
         bar = row(page, f"{topic}-0").get_by_label("Copied")

@@ -306,9 +306,9 @@ with logeion.connect(bootstrap) as client:
     assert client.consume(topic, auto_offset_reset="earliest").poll(60).headers == []
     client.queue(topic, group=topic).poll(60).accept()
 assert "opentelemetry" not in sys.modules
-assert SENT.read() == {(topic, ""): 1}
+assert SENT.read_samples() == {(topic, ""): 1}
 if not os.fork():
-    os._exit(len(SENT.read()))
+    os._exit(len(SENT.read_samples()))
 assert os.wait()[1] == 0, "a forked child counts from zero"
 """
 
