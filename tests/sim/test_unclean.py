@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from logeion.actors import messages as m
@@ -22,6 +24,15 @@ def test_seeds_of_this_class_lose_what_they_may_and_nothing_else() -> None:
     assert {f"mode {mode}" for mode in ("on", "switched", "asked")} <= tally.counts.keys()
     for what in ("unclean", "lost_acks", "resets", "acks", "fault leave_behind", "fault fail_eligible"):
         assert tally.counts[what] > 2, what
+
+
+def test_the_judge_sees_a_divergence_among_deleted_records() -> None:
+    def batch(base, epoch):
+        return SimpleNamespace(base=base, next=base + 1, epoch=epoch, body=b"")
+
+    truth = SimpleNamespace(start=3, end=3, batches={1: batch(1, 0), 2: batch(2, 1)})
+    log = SimpleNamespace(refresh=lambda: None, batches=[batch(base, 0) for base in range(3)])
+    assert UncleanJudge.agreed(log, truth) == 2
 
 
 def alone(unclean: str) -> Stage:

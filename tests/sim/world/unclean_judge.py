@@ -130,9 +130,12 @@ class UncleanJudge(Judge):
         end = 0
         for batch in view.batches:
             known = truth.batches.get(batch.base)
-            same = known is not None and known.epoch == batch.epoch and known.body == batch.body
+            # A log may also diverge among records that other replicas have deleted.
+            same = (
+                batch.next <= truth.start if known is None else (known.epoch, known.body) == (batch.epoch, batch.body)
+            )
             # A power cut may leave later segments behind a hole.
-            if (not same and batch.next > truth.start) or (end and batch.base != end):
+            if not same or (end and batch.base != end):
                 return min(end, truth.end)
             end = batch.next
         return min(end, truth.end)
