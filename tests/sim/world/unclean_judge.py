@@ -258,6 +258,11 @@ class UncleanJudge(Judge):
             # It has not heard that others were elected since: what it tells anybody is lost already.
             if late.leader == host and since(lines.of(epoch)) < late.epoch <= epoch:
                 self._begin(host, lines.of(late.epoch), late, log_start, high_watermark)
+                # Those elected later may follow it first, and so lose what its own election has given up.
+                kept = self.agreed(self._vouched(host, truth), truth)
+                for later in (*lines.superseded, awaited):
+                    if later is not None and later.epoch > late.epoch:
+                        later.held = min(later.held, kept)
 
     def _begin(self, host: int, truth: Truth, awaited: Awaited, log_start: int, high_watermark: int) -> Line:
         lines, vouched, here = self._lines(truth.key), self._vouched(host, truth), self.replica(host, truth).here
