@@ -8,6 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller import brokers
+from tests.sim.cluster_world import ClusterWorld
 from tests.sim.stage import Stage
 from tests.sim.unclean_seeds import run_some
 from tests.sim.world.engine import Stuck
@@ -33,6 +34,12 @@ def test_the_judge_sees_a_divergence_among_deleted_records() -> None:
     truth = SimpleNamespace(start=3, end=3, batches={1: batch(1, 0), 2: batch(2, 1)})
     log = SimpleNamespace(refresh=lambda: None, batches=[batch(base, 0) for base in range(3)])
     assert UncleanJudge.agreed(log, truth) == 2
+
+
+def test_the_second_of_two_unclean_leaders_may_first_follow_the_first() -> None:
+    world = ClusterWorld(9719)
+    world.live()
+    assert any(lines.superseded for lines in world.judge.lines.values())
 
 
 def alone(unclean: str) -> Stage:

@@ -274,6 +274,9 @@ class Judge:
     def begins(self, host: int, key: Key, epoch: int, log_start: int, high_watermark: int) -> None:
         """A leader begins; its log is as it was found."""
 
+    def on_truncation(self, host: int, key: Key, epoch: int, offset: int) -> None:
+        """A follower of this leader epoch is about to truncate its log."""
+
     def proposed(self, records: list[MetadataRecord], isr: list[int]) -> None:
         """This is what the controller makes of a leader's proposal."""
 

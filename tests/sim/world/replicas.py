@@ -229,6 +229,7 @@ class ReplicaProcess(LogProcess):
             assert self.log is not None
             if isinstance(effect, Truncate):
                 self.world.note(f"{self.name} truncates from {self.log.end_offset} to {effect.offset}")
+                self.world.judge.on_truncation(self.host, self.key, self.machine.slice.leader_epoch, effect.offset)
             elif isinstance(effect, Reset):
                 self.world.note(f"{self.name} begins anew at {effect.offset}")
             honest(effect)

@@ -258,11 +258,20 @@ class UncleanJudge(Judge):
             # It has not heard that others were elected since: what it tells anybody is lost already.
             if late.leader == host and since(lines.of(epoch)) < late.epoch <= epoch:
                 self._begin(host, lines.of(late.epoch), late, log_start, high_watermark)
-                # Those elected later may follow it first, and so lose what its own election has given up.
-                kept = self.agreed(self._vouched(host, truth), truth)
-                for later in (*lines.superseded, awaited):
-                    if later is not None and later.epoch > late.epoch:
-                        later.held = min(later.held, kept)
+
+    def on_truncation(self, host: int, key: Key, epoch: int, offset: int) -> None:
+        """A host that has not heard of its own election may still follow the leader of the unclean one before."""
+        if key not in self.truths:
+            return
+        lines = self._lines(key)
+        followed = lines.of(epoch)
+        if not any(late.epoch == since(followed) for late in lines.superseded):
+            return
+        for own in (*lines.superseded, self.awaited.get(key)):
+            if own is not None and own.leader == host and own.epoch > epoch:
+                replica = self.replica(host, followed)
+                kept = max(offset, self.agreed(replica.here, followed))
+                own.held, replica.high_watermark = min(own.held, kept), min(replica.high_watermark, kept)
 
     def _begin(self, host: int, truth: Truth, awaited: Awaited, log_start: int, high_watermark: int) -> Line:
         lines, vouched, here = self._lines(truth.key), self._vouched(host, truth), self.replica(host, truth).here
