@@ -75,8 +75,9 @@ def test_an_old_node_expires_only_what_its_own_retention_allows(tmp_path: Path) 
         assert list_groups_led_by(cluster, OLD) == {"monthly": False, "today": False, "weekly": False}
 
         def pass_a_check() -> bool:
-            if "group monthly is Dead" in cluster.commands[OLD].log.read_text():
-                return True
+            with connect(cluster.bootstrap) as client:
+                if not client.admin.group_offsets("monthly"):
+                    return True
             clock.set(clock.offset_s + 660)
             return False
 
