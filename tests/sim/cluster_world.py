@@ -299,7 +299,7 @@ class ClusterWorld(PopulatedWorld):
             self.run(self.engine.time + WARM_UP_S)
         faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
         self.faults = faults(self, until, self.pace)
-        self.faults.ambushes.deferred_crash = 0.05 if self._tries_reads else 0.0
+        self.faults.ambushes.tries_reads = self._tries_reads
         self.faults.begin()
         self.run(until + 1e-6)
         self.run(max(until, self.faults.stops_until) + 1e-6)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from logeion.actors import messages as m
 from logeion.wire import apis
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError
-from tests.sim.clients.gateway_clients import IDS_SINCE, GatewayClient
+from tests.sim.clients.gateway_clients import IDS_SINCE, REQUEST_S, GatewayClient
 from tests.sim.world.logview import parse
 from tests.sim.world.network import Port
 
@@ -18,6 +19,8 @@ FETCH, LIST_OFFSETS = 1, 2
 EARLIEST, LATEST = -2, -1
 # A partition that no topic has: whoever asks for it beside another is answered at once.
 NOWHERE = 99
+# The batch of an ``OwnWriteReader`` is longer than most uncommitted tails of an old leader.
+OWN_RECORDS = 20
 
 
 class GatewayConsumer(GatewayClient):
@@ -177,3 +180,34 @@ class GatewayConsumer(GatewayClient):
             return
         self.position = max(self.position, self.world.judge.out_of_range(truth, self.position, result.offset))
         self.later(0.02, self._next, port)
+
+
+class OwnWriteReader(GatewayConsumer):
+    """Appends one batch on a lane of its own, as a queue does. Then it fetches once, from a gateway of ``host``."""
+
+    def __init__(self, world: World, key: Key, host: int) -> None:
+        super().__init__(world, len(world.made), key)
+        self._gateway_host, self.max_wait_ms, self.greedy = host, 50, False
+        self.later(self.engine.random.uniform(0.02, 0.06), self._dial_leader)
+
+    def look(self, delay: float = 0.0) -> None:
+        """It neither asks who leads nor tries again."""
+
+    def _dial_leader(self) -> None:
+        if self.truth is not None and (leader := self.world.leader_of(self.truth)):
+            self.world.network.dial(self, lambda: leader, self._append_batch, self._hang_up, leader.host)
+
+    def _append_batch(self, lane: Port) -> None:
+        batch = self.world.batch(-1, -1, OWN_RECORDS)
+
+        def on_reply(reply: m.Message | None) -> None:
+            lane.close()
+            if isinstance(reply, m.Appended) and self.truth is not None:
+                self.world.gateway_judge.acknowledged(lane, self.truth, batch, reply.base_offset, -1)
+                self.position = reply.base_offset + self.engine.random.choice((0, OWN_RECORDS))
+                self._connect(self._gateway_host, self._fetch)
+
+        lane.call(m.Append(epoch=lane.other.spec.epoch, acks=-1, timeout_ms=700), on_reply, REQUEST_S, batch)
+
+    def _next(self, port: Port) -> None:
+        self._hang_up()

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from tests.sim.clients.gateway_readers import OwnWriteReader
+
 if TYPE_CHECKING:
     from tests.sim.world.cluster_judge import Key, Truth
     from tests.sim.world.network import Port
@@ -25,8 +27,9 @@ class Ambushes:
         self.counts = counts
         self._armed: set[Key] = set()
         self._awaited: set[Key] = set()
-        # The chance that a step of the watermark is the last of a leader that defers its state file.
-        self.deferred_crash = 0.0
+        # Whether the world tests what gateways tell to fetches.
+        self.tries_reads = False
+        self._rejections_left = 2
 
     def diverged(self, leader: PartitionProcess, lane: Port) -> None:
         """A leader tells a follower where their logs part: it dies of it, and its answer comes when others lead."""
@@ -49,12 +52,43 @@ class Ambushes:
             self._armed.discard(truth.key)
             self._awaited.add(truth.key)
             self.engine.after(0.0, self._inject, number)
-        if self.deferred_crash and self.engine.time < self.until:
+        if self.tries_reads and self.engine.time < self.until:
             leader = self.world.leader_of(truth)
-            if leader and leader.shell.serving.publisher.deferred and self.engine.random.random() < self.deferred_crash:
-                self._count("deferred_crash")
-                self.world.note(f"{leader.name} is killed while it defers its state file")
-                self.engine.after(self.engine.random.choice((0.0, 0.01)), leader.kill)
+            if leader and leader.shell.serving.publisher.deferred and self.engine.random.random() < 0.1:
+                self.engine.random.choice((self._kill_deferring_leader, self._open_second_lane))(leader)
+            elif self._rejections_left and not self.world.network.blocked and self.engine.random.random() < 0.1:
+                self._reject_leader(number)
+
+    def _reject_leader(self, host: int) -> None:
+        """Its proxy restarts. Only a cluster without other failed links replaces a leader within its lease."""
+        network = self.world.network
+        self._rejections_left -= 1
+        self._count("rejected_leader")
+        self.world.note(f"host {host} looks killed to all others, and its clients still reach it")
+        network.reject(host, list(self.world.hosts), reset=False, both_ends=self.engine.random.random() < 0.5)
+        self.engine.after(self.world.settings.session_s / 2, network.heal, sorted(network.blocked))
+
+    def _kill_deferring_leader(self, leader: PartitionProcess) -> None:
+        self._count("deferred_crash")
+        self.world.note(f"{leader.name} is killed while it defers its state file")
+        self.engine.after(self.engine.random.choice((0.0, 0.01)), leader.kill)
+
+    def _open_second_lane(self, leader: PartitionProcess) -> None:
+        """An answer on that lane overtakes the notice to the gateway."""
+        self._count("second_lane")
+        self.world.note(f"{leader.name} gets a second lane while it defers its state file, and its notices are late")
+        for port in leader.ports:
+            if port.other in self.world.gateways():
+                port.delay(0.25)
+        OwnWriteReader(self.world, leader.key, leader.host)
+
+    def _read_at_old_leader(self, truth: Truth) -> None:
+        """Other producers find the new leader only after the lease of the old one has ended."""
+        *_, old, new = (state.leader for state in truth.states.values())
+        if old != new and min(old, new) >= 0 and self.world.hosts[old].up:
+            self._count("read_at_old_leader")
+            self.world.note(f"a client writes to the new leader of {truth.directory}, and reads at host {old}")
+            OwnWriteReader(self.world, truth.key, old)
 
     def _inject(self, number: int) -> None:
         host = self.world.hosts[number]
@@ -64,6 +98,8 @@ class Ambushes:
 
     def elected(self, truth: Truth) -> None:
         """Another leader epoch has begun."""
+        if self.tries_reads and self.engine.time < self.until:
+            self._read_at_old_leader(truth)
         newest = truth.newest
         if truth.key not in self._awaited or newest is None or newest.leader < 0 or self.engine.time >= self.until:
             return
