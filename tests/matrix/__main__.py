@@ -33,6 +33,7 @@ from tests.matrix.pythons import (
 )
 
 PARTS = (*VERSIONS, "debian", "lowest", "kernel", "plain", "readme", "readme-plain")
+PARTS += tuple(f"readme-{version}" for version in VERSIONS[1:])
 ON_EACH_PYTHON = (
     "tests/matrix/installed.py",
     "tests/access/test_guide.py",
@@ -95,7 +96,9 @@ def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
 
 def readme_works(part: str, folder: Path, instead: str | None) -> bool:
     """`make demo` and `make test` in a new clone of HEAD. The part ``readme`` takes the newest dependencies."""
-    settings = without_compilers(folder) if part == "readme-plain" else ["CONSTRAINTS="]
+    settings = ["CONSTRAINTS="] if part == "readme" else without_compilers(folder)
+    if (version := part.removeprefix("readme-")) in VERSIONS:
+        settings.append(f"PYTHON={conda_forge(version)}")
     with tempfile.TemporaryDirectory(prefix="logeion clone ") as clone:
         call("git", "clone", "--quiet", ROOT, clone)
         began = time.monotonic()

@@ -29,7 +29,7 @@ def run(pytester: pytest.Pytester, *arguments: str) -> pytest.RunResult:
 def test_the_plugin_loads_nothing_heavy_until_a_fixture_is_asked_for(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Other plugins may load what they like.
+    # Other plugins may load what they like. pytest's own for debugging loads asyncio from Python 3.14 on.
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     pytester.makepyfile(
         f"""
@@ -40,7 +40,7 @@ def test_the_plugin_loads_nothing_heavy_until_a_fixture_is_asked_for(
             assert [name for name in {HEAVY} if name in sys.modules] == []
         """
     )
-    run(pytester, "-p", "logeion.testing.plugin").assert_outcomes(passed=1)
+    run(pytester, "-p", "logeion.testing.plugin", "-p", "no:debugging").assert_outcomes(passed=1)
 
 
 def test_the_module_alone_loads_nothing_but_pytest() -> None:
