@@ -19,6 +19,8 @@ def operations(work: Callable[[], object]) -> int:
         count += event == "opcode"
         return trace
 
+    # Python 3.12 traces opcodes only if some frame has asked for them before ``settrace``.
+    sys._getframe().f_trace_opcodes = True
     before = sys.gettrace()
     sys.settrace(trace)
     try:
