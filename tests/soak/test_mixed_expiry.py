@@ -76,7 +76,7 @@ def test_an_old_node_expires_only_what_its_own_retention_allows(tmp_path: Path) 
 
         def pass_a_check() -> bool:
             with connect(cluster.bootstrap) as client:
-                if not client.admin.group_offsets("monthly"):
+                if {group.group for group in client.admin.groups()} == {"today", "weekly"}:
                     return True
             clock.set(clock.offset_s + 660)
             return False
