@@ -59,4 +59,7 @@ def shorten_text(text: str, length: int = 80) -> str:
 
 def format_json_preview(value: object) -> str:
     """The start of a user's value, as JSON."""
-    return shorten_text(json.dumps(value, ensure_ascii=False, default=repr))
+    try:
+        return shorten_text(json.dumps(value, ensure_ascii=False, default=repr))
+    except RecursionError:
+        return "a deeply nested value"

@@ -248,3 +248,11 @@ def test_nanoseconds_stay_a_number_with_all_digits() -> None:
 def test_the_schema_bytes_has_no_length_as_with_confluents_serializers() -> None:
     assert avro("bytes").encode("x" * 200) == b"x" * 200
     assert avro("bytes").decode(b"abc") == "abc"
+
+
+def test_a_value_too_deep_to_print_is_refused_as_a_payload() -> None:
+    value: list[Any] = []
+    for _ in range(200_000):
+        value = [value]
+    with pytest.raises(PayloadError, match="is no int"):
+        avro("int").encode(value)
