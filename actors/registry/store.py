@@ -122,33 +122,36 @@ class Store:
     def _apply_schema_record(self, key: Key, value: bytes | None) -> None:
         if key.subject is None or key.version is None:
             raise ValueError("the key lacks the subject or the version")
-        new = None
+        new, entries = None, []
         if value is not None:
             fields = _schema.decode(value)
             if fields.id is None:
                 raise ValueError("the schema has no id")
+            # Payloads may carry this id, even if the record is skipped below.
+            self.highest_id = max(self.highest_id, fields.id)
             content = fields.to_content()
             # Many subjects may have one content, which then takes its memory once.
             content = same[0].content if (same := self._index.get(content)) else content
             guid = fields.guid or content.guid_with_extras(encode_extras_for_hash(fields.metadata, fields.rule_set))
             new = Version(key.subject, key.version, fields.id, guid, content, bool(fields.deleted))
+            entries = _index_keys(new)  # may raise, so it comes before any version changes
         if (old := self.subjects.get(key.subject, {}).get(key.version)) is not None:
             self._remove_version(old)
         if new is not None:
-            self._add_version(new)
+            self._add_version(new, entries)
 
-    def _add_version(self, version: Version) -> None:
+    def _add_version(self, version: Version, entries: list[Hashable]) -> None:
         self.subjects.setdefault(version.subject, {})[version.number] = version
-        for entry in _index_keys(version):
+        for entry in entries:
             self._index.setdefault(entry, []).append(version)
-        self.highest_id = max(self.highest_id, version.id)
         self.size += version.memory_bytes
 
     def _remove_version(self, version: Version) -> None:
+        entries = _index_keys(version)
         del self.subjects[version.subject][version.number]
         if not self.subjects[version.subject]:
             del self.subjects[version.subject]
-        for entry in _index_keys(version):
+        for entry in entries:
             self._index[entry].remove(version)
             if not self._index[entry]:
                 del self._index[entry]

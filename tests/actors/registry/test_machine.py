@@ -305,3 +305,16 @@ def test_no_record_stops_the_replay(keytype: str, subject: str | None, value: ob
     key = json.dumps({"keytype": keytype, "subject": subject, "version": 1}).encode()
     log = Log(foreign("a", 1, 1), (key, json.dumps(value).encode()), (key, None), (key[1:], key))
     assert log.register("b", text("x"))[0] == 1
+
+
+@pytest.mark.parametrize("guid", ["theirs", None])
+@pytest.mark.parametrize("subject", ["a", "new"])
+def test_a_record_with_too_deep_tags_only_reserves_its_id(subject: str, guid: str | None) -> None:
+    log = Log(foreign("a", 1, 1))
+    store = log.store
+    old, size = store.require_version("a", 1), store.size
+    tags = json.loads('{"t":' * 600 + "1" + "}" * 600)
+    log.append(foreign(subject, 1, 2, guid=guid, metadata={"tags": tags}))
+    assert (store.skipped, store.subjects, store.size) == (1, {"a": {1: old}}, size)
+    assert store.versions_by_identity(1) == [old] and not store.versions_by_identity(2)
+    assert log.register("b", text("y")) == (1, 3)
