@@ -308,6 +308,51 @@ def test_local_retention_makes_room_on_a_full_disk() -> None:
     assert (offsets(log), log.leader_epoch_cache.entries, 7 in log.producer_states) == ((1, 4, 8), EPOCHS, True)
 
 
+def reopen_without_state_file(disk: MemoryDisk) -> Log:
+    disk.crash_host("lost", "kept")
+    Store(disk, str(DIRECTORY)).replace_file(names.STATE, b"torn", durable=True)
+    return opened(disk)
+
+
+@pytest.mark.parametrize("start", [1, 3])
+def test_the_state_file_may_be_lost_again_once_a_full_disk_has_room(start: int) -> None:
+    disk = MemoryDisk()
+    log = filled(disk)
+    disk.capacity = disk.used()
+    offload(log)
+    disk.heal()
+    assert log.retention.is_due(CONFIG, NOW)
+    if start > log.start_offset:
+        log.delete_records_before(start)
+    else:
+        log.apply_retention(NOW)
+    assert not log.retention.is_due(CONFIG, NOW)
+    epochs = log.leader_epoch_cache.entries
+    log = reopen_without_state_file(disk)
+    assert (offsets(log), log.leader_epoch_cache.entries, 7 in log.producer_states) == ((start, 4, 8), epochs, True)
+
+
+def test_both_files_have_the_log_start_before_an_interrupted_deletion_removes_segments() -> None:
+    disk = MemoryDisk()
+    filled(disk).state.persist_log_start(5)
+    disk.crash_host("lost", "kept")
+    assert opened(disk).apply_retention(NOW) > 0
+    assert offsets(reopen_without_state_file(disk)) == (5, 5, 8)
+
+
+def test_a_state_file_that_is_lost_on_a_full_disk_is_damage_and_moves_no_log_start() -> None:
+    disk = MemoryDisk()
+    log = filled(disk)
+    disk.capacity = disk.used()
+    offload(log)
+    disk.heal()
+    with pytest.raises(DamageError, match="missing"):
+        reopen_without_state_file(disk)
+    holes = mending.remove_damaged_batches(Store(disk, str(DIRECTORY)), LogConfig())
+    assert [(hole.start, hole.end) for hole in holes] == [(1, 4)]
+    assert offsets(offload(opened(disk)))[::2] == (1, 8)
+
+
 def test_no_segment_goes_if_its_removal_cannot_be_recorded() -> None:
     disk = MemoryDisk()
     log = filled(disk)

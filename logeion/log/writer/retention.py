@@ -68,8 +68,8 @@ class Retention:
         return self._segments.start
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
-        """Whether ``delete_expired_segments`` would remove files or roll. A log at rest stays at rest."""
-        if self._segments.is_file_purge_due(now_ms) or self.first_segment_is_obsolete():
+        """Whether ``delete_expired_segments`` would change files. A log at rest stays at rest."""
+        if self._segments.is_file_purge_due(now_ms) or self.first_segment_is_obsolete() or self._tier.is_file_stale:
             return True
         if self._tier.is_enabled and (
             self._must_roll_for_tiering(config, now_ms) or self._next_local_floor(config, now_ms) is not None
@@ -241,6 +241,7 @@ class Retention:
         return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start_offset
 
     def _remove_segments_below_start(self) -> None:
+        self._tier.refresh_stale_file()
         segments, snapshots = self._segments, self._snapshots
         limit = segments.local_start_offset
         if snapshots.pending:

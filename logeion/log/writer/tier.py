@@ -45,6 +45,17 @@ class Tier:
             return -1
         return self.saved.newest_ms if self.saved.floor == self._segments.floor else None
 
+    @property
+    def is_file_stale(self) -> bool:
+        """Whether only ``partition-state`` has the current starts: after a full disk, or a crash between the two."""
+        saved, segments = self.saved, self._segments
+        return bool(saved.tier_id) and (saved.log_start < segments.start or saved.floor < segments.floor)
+
+    def refresh_stale_file(self) -> None:
+        """Write the current starts if the disk has room, so that ``partition-state`` may be lost again."""
+        if self.is_file_stale:
+            self._save_starts(self._segments.start)
+
     def allow_local_delete_below(self, offset: int) -> None:
         """The store has this log's records below ``offset``. A truncation, a reset or a new tier id voids this."""
         self.permitted = offset
@@ -72,7 +83,7 @@ class Tier:
     def advance_log_start(self, offset: int) -> None:
         """Record a higher log start, before records go."""
         self._state.persist_log_start(offset)
-        self._save_unless_disk_full(replace(self.saved, log_start=offset))
+        self._save_starts(offset)
 
     def advance_local_floor(self, base: int, now_ms: int) -> None:
         """Record that the segments before this one are only in the store, before they go."""
@@ -107,6 +118,12 @@ class Tier:
         except StorageError as error:
             self._durability.mark_log_failed(error)
             raise
+
+    def _save_starts(self, log_start: int) -> None:
+        state, floor = self.saved, self._segments.floor
+        if state.floor < floor:
+            state = self._build_tier_state(floor, state.tier_id, read_valid_snapshot(self._segments.store, floor), None)
+        self._save_unless_disk_full(replace(state, log_start=log_start))
 
     def _save_unless_disk_full(self, state: TierState) -> bool:
         """Retention must be able to make room on a disk that takes no new file."""
