@@ -437,6 +437,22 @@ def test_a_watermark_that_could_not_be_written_may_fall_once_and_no_other() -> N
         stage.judge.watermark(old.host, stage.truth, 2, leading=False)
 
 
+def test_a_watermark_may_also_fall_once_if_the_next_process_cannot_write_it_either() -> None:
+    stage = Stage(replicas=3)
+    producer = stage.producer()
+    stage.send(producer, 1)
+    stage.settle()
+    node = stage.leader().host
+    stage.hosts[node].disk.broken.add(("write", "/t-0/partition-state"))
+    stage.send(producer, 2)
+    stage.down(node)
+    stage.hosts[node].start()
+    stage.wait(lambda: stage.judge.replica(node, stage.truth).high_watermark < 3)
+    stage.wait(lambda: stage.judge.replica(node, stage.truth).high_watermark == 3)
+    with pytest.raises(Violated, match="the watermark of t-0"):
+        stage.judge.watermark(node, stage.truth, 2, leading=False)
+
+
 def test_producers_are_known_again_after_a_truncation() -> None:
     """KAFKA-12153, KAFKA-9105, KAFKA-12520: the state of what was cut off is forgotten, the rest is kept."""
     stage = Stage()

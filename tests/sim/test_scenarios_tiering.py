@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
+from logeion.log.transactions.producers import ProducerStates
 from logeion.tiering.names import CHUNK
+from logeion.wire.errors import OutOfOrderSequenceNumberError
 from tests.sim.clients.clients import Producer
 from tests.sim.stage import FAR
 from tests.sim.test_scenarios_transactions import Client, TransactionStage
@@ -16,6 +19,7 @@ from tests.sim.tiering_clients import Visitor
 from tests.sim.tiering_faults import TieringFaults
 from tests.sim.tiering_world import BUSY, Plan, TieringWorld
 from tests.sim.world.bucket import DAMAGED, LATE, REFUSED
+from tests.sim.world.engine import Violated
 from tests.sim.world.world import TOPIC
 
 pytestmark = pytest.mark.second_tier
@@ -158,6 +162,67 @@ def test_a_new_replica_keeps_its_leaders_log_start_while_the_manifest_has_an_old
             stage.wipe(2).start()
             stage.wait(lambda: stage.first_segment(2, stage.truth) == 5)
             assert stage.follower(2).log.start_offset == 2
+
+
+def test_a_log_start_that_moved_on_a_full_disk_reaches_both_files_once_there_is_room() -> None:
+    with tiered() as stage:
+        with stage.store(REFUSED, "put"):
+            stage.write(6)
+            leader = stage.leader()
+            log, disk = leader.log, leader.on.disk
+            start, disk.full = log.active_segment.base, True
+            stage._delete_before(stage.truth, start)
+            stage.wait(lambda: list(log.segments) == [start])
+            disk.sync_names(log.store.directory)
+            with patch.object(log.state, "epoch", 9):  # only a write that changes the file can tear it
+                log.state.write_partition_state()
+            log.state.write_partition_state()
+            assert log.tier.saved.log_start < start
+            assert {stage.power_judge._trial(leader) for _ in range(40)} == {""}
+            with patch.dict(stage.power_judge._stale_tiers, clear=True):
+                assert any("is missing" in stage.power_judge._trial(leader) for _ in range(200))
+            disk.full = False
+            stage.wait(lambda: log.tier.saved.log_start == start)
+
+
+def reopen_after_deletion(stage: TieringStage, offset: int, *, new_leader: bool = True) -> Client:
+    """The client has a batch at 1 and its marker at 2. All before ``offset`` goes, and its next transaction begins."""
+    client = Client(stage)
+    with stage.store(REFUSED, "put"):
+        client.open()
+        client.end(commit=True)
+        stage.wait(lambda: stage.transactions.idle and stage.truth.end == 3)
+        stage._delete_before(stage.truth, offset)
+        if new_leader:
+            stage.wipe(2).start()
+            stage.wait(lambda: stage.said(f"2:replica/t-0 begins anew at {offset}"))
+            stage.hand_to(2)
+    client.open(batches=0)
+    return client
+
+
+def test_a_producer_of_which_a_new_leader_has_only_a_marker_goes_on_in_a_new_epoch() -> None:
+    with tiered(transactions=True, **PAIR) as stage:
+        client = reopen_after_deletion(stage, 2)
+        assert not stage.do(client, client.sending())
+        assert stage.said("its sequence was deleted") and stage.leader().log.end_offset == 3
+        client.abort()
+        assert stage.do(client, client._initialise())
+        client.open(batches=2)
+        client.end(commit=True)
+
+
+@pytest.mark.parametrize(
+    ("offset", "new_leader"), [(1, True), (3, True), (2, False)], ids=["batch kept", "marker deleted", "old leader"]
+)
+def test_no_other_deletion_excuses_a_refused_sequence(offset: int, new_leader: bool) -> None:
+    with TieringStage.patched(), closing(TieringStage(transactions=True, **PAIR)) as stage:
+        client = reopen_after_deletion(stage, offset, new_leader=new_leader)
+        with (
+            patch.object(ProducerStates, "check_epoch_and_sequence", side_effect=OutOfOrderSequenceNumberError("bug")),
+            pytest.raises(Violated, match="OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        ):
+            stage.do(client, client.sending())
 
 
 def test_a_remote_segment_lists_a_transaction_that_was_aborted_segments_later() -> None:

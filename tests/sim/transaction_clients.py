@@ -14,9 +14,9 @@ from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
-from logeion.wire.errors import for_code
+from logeion.wire.errors import OutOfOrderSequenceNumberError, for_code
 from logeion.wire.records import Record, build_batch
-from tests.sim.transaction_judge import Transaction, decision_of
+from tests.sim.transaction_judge import Transaction, decision_of, follows_forgotten_batch
 from tests.sim.world.engine import Violated
 from tests.sim.world.lanes import BYTES
 from tests.sim.world.logview import parse
@@ -121,15 +121,24 @@ class Caller(AsyncProcess):
                 timer = self.loop.call_later(ANSWER_S + pause, self.hang_up, truth)
                 frame = await answered
                 timer.cancel()
-                if frame is None or not self._is_success(
-                    key, code_of(answer := decode_response(key, version, frame[4:])[1])
-                ):
+                if frame is None:
+                    break
+                code = code_of(answer := decode_response(key, version, frame[4:])[1])
+                if code == OutOfOrderSequenceNumberError.code and key == PRODUCE:
+                    self._give_up_if_forgotten(truth, bodies[0])
+                if not self._is_success(key, code):
                     break
                 if not (bodies := bodies[1:]):
                     return answer
             self.hang_up(truth)
             await asyncio.sleep(pause)
             pause = min(2 * pause, 0.5)
+
+    def _give_up_if_forgotten(self, truth: Truth, body: apis.ProduceRequest) -> None:
+        [batch] = parse(bytes(body.topic_data[0].partition_data[0].records or b""))
+        if follows_forgotten_batch(truth, batch):
+            self.world.note(f"{self.name} is refused: its sequence was deleted with its records")
+            raise Refused
 
     def _is_success(self, key: int, code: int) -> bool:
         if code:

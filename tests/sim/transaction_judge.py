@@ -46,6 +46,19 @@ def decision_of(batch: Batch) -> bool | None:
     return records_of(batch)[0].key == b"\0\0\0\1" if batch.body[_FLAGS_AT] & CONTROL else None
 
 
+def follows_forgotten_batch(truth: Truth, sent: Batch) -> bool:
+    """Whether this is its producer's next batch, and a replica began between the last one and a marker.
+
+    That replica knows the epoch but no sequence. Like Kafka, it accepts only sequence 0.
+    """
+    identity = sent.producer, sent.producer_epoch
+    own = [batch for batch in truth.batches.values() if (batch.producer, batch.producer_epoch) == identity]
+    last = max((batch for batch in own if decision_of(batch) is None), default=None)
+    if last is None or sent.sequence != last.sequence + last.next - last.base:
+        return False
+    return any(last.next <= start <= max(own).base for start in truth.blank_starts)
+
+
 @dataclass(eq=False)
 class Transaction:
     """One transaction as its producer means it. ``batches`` are their bodies, by directory."""

@@ -41,6 +41,8 @@ class Truth:
         # begin later.
         self.start = 0
         self.trimmed = 0
+        # Where replicas began anew without the state of the producers.
+        self.blank_starts: set[int] = set()
         # By leader epoch: what was last committed of the partition in it, and who appended in it.
         self.states: dict[int, PartitionChanged] = {}
         self.newest: PartitionChanged | None = None

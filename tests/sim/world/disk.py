@@ -50,8 +50,8 @@ class HostDisk(Device):
         self.broken: set[tuple[str, str]] = set()
         # Whether a sync has ever failed. A log may then refuse to open.
         self.has_failed = False
-        # Directories whose watermark could not be written, and the process that could not: the next one knows less.
-        self.unwritten: dict[str, ProcessFiles] = {}
+        # Directories whose watermark could not be written, and the processes that could not: the next knows less.
+        self.unwritten: dict[str, set[ProcessFiles]] = {}
         # The high watermark that was last written to each directory's state file.
         self.watermarks: dict[str, int] = {}
         # Told of a directory that is about to go, or to be called otherwise.
@@ -138,9 +138,11 @@ class HostDisk(Device):
         """Whether the process that has this directory's lock begins with an older watermark than its predecessor had,
         which could not write it. To be asked once: what this process writes counts from now on."""
         unable, holder = self.unwritten.get(path), self.locks.get(f"{path}/{LOCK}")
-        if unable is None or holder is None or holder is unable:
+        if unable is None or holder is None or unable == {holder}:
             return False
-        del self.unwritten[path]
+        unable &= {holder}
+        if not unable:
+            del self.unwritten[path]
         return True
 
     def remove(self, path: str) -> None:
@@ -204,11 +206,11 @@ class ProcessFiles(MemoryFiles):
         try:
             written = super().pwritev(fd, buffers, at)
         except OSError:
-            self.device.unwritten[directory] = self
+            self.device.unwritten.setdefault(directory, set()).add(self)
             raise
         self.device.watermarks[directory] = int.from_bytes(b"".join(buffers)[12:20], signed=True)
-        if self.device.unwritten.get(directory) is self:
-            del self.device.unwritten[directory]
+        if unable := self.device.unwritten.pop(directory, set()) - {self}:
+            self.device.unwritten[directory] = unable
         return written
 
     def write_directly(self, fd: int, data: Data, at: int) -> int:  # type: ignore[override]

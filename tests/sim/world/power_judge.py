@@ -15,9 +15,10 @@ from logeion.log.checks.survey import Hole, Survey
 from logeion.log.checks.verify import Verifier
 from logeion.log.config import LogConfig
 from logeion.log.disk.store import DamageError, Store
+from logeion.log.formats import checkpoints, names
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
-from tests.sim.world.disk import ProcessFiles
+from tests.sim.world.disk import HostDisk, ProcessFiles
 from tests.sim.world.engine import Violated
 from tests.sim.world.process import throw
 
@@ -29,6 +30,11 @@ if TYPE_CHECKING:
 RATE = 0.05
 
 
+def _read_tier_file(disk: HostDisk, directory: str) -> bytes:
+    inode = disk.names.get(directory, {}).get(names.TIER)
+    return bytes(inode.data) if inode else b""
+
+
 class PowerJudge:
     """It has random numbers of its own, so a seed has the same history at any ``rate``."""
 
@@ -38,9 +44,15 @@ class PowerJudge:
         self._chance = random.Random(world.seed)
         self._last: dict[str, str] = {}
         self._seen: Counter[tuple[str, str]] = Counter()
+        # By disk and directory: the content of ``remote.log.state`` when a full disk last refused a newer one.
+        self._stale_tiers: dict[tuple[HostDisk, str], bytes] = {}
 
     def before_change(self, process: LogProcess, kind: str, path: str) -> None:
         """This process is about to change a file."""
+        if kind == "write" and path.endswith(names.TIER + names.TEMPORARY) and process.on.disk.full:
+            place = process.on.disk, process.spec.log_directory
+            if content := _read_tier_file(*place):
+                self._stale_tiers[place] = content
         if not self.rate or kind == "write":
             return
         name = "journal" if path.endswith(".journal") else path.rpartition("/")[2].strip("0123456789")
@@ -60,6 +72,11 @@ class PowerJudge:
         copy = disk.copy_of(spec.log_directory, self._chance)
         copy.lose_power()
         files, config = ProcessFiles(copy), LogConfig.from_topic(spec.configs)
+        if self._stale_tiers.get((disk, spec.log_directory)) == _read_tier_file(copy, spec.log_directory):
+            # The state file may be old now, but not torn: see docs/design/tiers.md#the-two-starts-of-a-log.
+            store, state = Store(files, spec.log_directory), disk.names[spec.log_directory].get(names.STATE)
+            if state and store.read_decoded(names.STATE, checkpoints.State.decode) is None:
+                store.replace_file(names.STATE, bytes(state.synced), durable=True)
         open_log = partial(
             Log.open, spec.log_directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id
         )
@@ -85,6 +102,8 @@ class PowerJudge:
                     raise
                 copy.is_remote = False  # a sole replica would take a follower's high watermark for synced
                 log, end = open_log(), hole.start
+            if log.tier.is_enabled and names.TIER not in disk.durable.get(spec.log_directory, {}):
+                log.set_tier_id(spec.slice.tier_id)  # as a node's start does
             log.close()
             problems = Verifier(Path(spec.log_directory), files).run().problems
         except StorageError as error:

@@ -232,6 +232,8 @@ class ReplicaProcess(LogProcess):
                 self.world.judge.on_truncation(self.host, self.key, self.machine.slice.leader_epoch, effect.offset)
             elif isinstance(effect, Reset):
                 self.world.note(f"{self.name} begins anew at {effect.offset}")
+                if truth := self.world.judge.truths.get(self.key):
+                    truth.blank_starts.add(effect.offset)
             honest(effect)
             if isinstance(effect, Commit):
                 self.look_again()
