@@ -183,6 +183,7 @@ def test_a_log_start_that_moved_on_a_full_disk_reaches_both_files_once_there_is_
                 assert any("is missing" in stage.power_judge._trial(leader) for _ in range(200))
             disk.full = False
             stage.wait(lambda: log.tier.saved.log_start == start)
+            assert not stage.power_judge._stale_tiers
 
 
 def reopen_after_deletion(stage: TieringStage, offset: int, *, new_leader: bool = True) -> Client:

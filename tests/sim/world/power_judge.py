@@ -63,6 +63,18 @@ class PowerJudge:
             verdict = Violated(f"power cut: for {process.name}, between {pair[0]} and {pair[1]}: {harm}")
             self.world.engine.after(0, throw, verdict)
 
+    def watch_retention(self, process: LogProcess, log: Log) -> None:
+        """A stale ``remote.log.state`` is excused only until retention has run on a disk with room."""
+        disk, honest = process.on.disk, log.apply_retention
+
+        def apply_retention(now_ms: int) -> int:
+            freed = honest(now_ms)
+            if not disk.full:
+                self._stale_tiers.pop((disk, process.spec.log_directory), None)
+            return freed
+
+        log.apply_retention = apply_retention  # type: ignore[method-assign]
+
     def _trial(self, process: LogProcess) -> str:
         """What would be wrong after a power cut now; "" for nothing."""
         world, spec, disk = self.world, process.spec, process.on.disk

@@ -50,6 +50,7 @@ class LogProcess(ShellProcess):
     def opened(self, log: Log) -> None:
         """The log is open, and as it was found."""
         self.log = log
+        self.world.power_judge.watch_retention(self, log)
         # Node starts it only when the controller has taken note of a loss.
         self.world.judge.lost_is_known(self.host, self.key)
 
