@@ -94,6 +94,7 @@ def test_tomls_own_types_and_further_listeners_are_read(tmp_path, monkeypatch):
 WORD = st.text("ab.1-", min_size=1)
 
 
+@pytest.mark.second_tier
 @given(st.dictionaries(WORD, st.lists(WORD).map(",".join), min_size=1), st.sampled_from(["{}={}", " {} = [{}] "]))
 def test_any_table_of_lists_is_read_back(values, form):
     assert parse_key_value_pairs(",".join(form.format(*pair) for pair in values.items())) == values

@@ -78,6 +78,7 @@ def test_a_job_of_the_page_on_queues_dies_and_is_sent_again(tmp_path: Path) -> N
         check_examples(examples(page), tmp_path, {"LOGEION_BOOTSTRAP": broker.bootstrap})
 
 
+@pytest.mark.second_tier
 def test_no_page_sends_its_reader_to_a_java_tool() -> None:
     """Only the page about Kafka's clients and tools names them, as things that work."""
     tool = re.compile(r"(?<![\w-])kafka-(?!python|clients|peer)[a-z-]+(`|[.]sh\b| --)|\bkeytool -|--entity-(type|name)")

@@ -61,6 +61,7 @@ def test_however_it_was_saved_the_lines_are_the_same(
     assert lines_of(MARKED[encoding] + text.encode(encoding), cuts) == expected
 
 
+@pytest.mark.second_tier
 @seed(1)
 @settings(max_examples=200, deadline=None, database=None)
 @given(st.binary(max_size=60), CUTS)

@@ -59,6 +59,7 @@ def test_without_racks_the_nodes_are_level_after_the_fewest_possible_copies(clus
     assert sum(move.new_replica_count for move in moves) == sum(max(0, move) for move in surplus)
 
 
+@pytest.mark.second_tier
 @given(clusters())
 def test_a_rebalance_uses_all_racks_and_leaves_nothing_to_do(cluster: tuple[Layout, Racks]) -> None:
     layout, racks = cluster
@@ -75,6 +76,7 @@ def test_a_rebalance_uses_all_racks_and_leaves_nothing_to_do(cluster: tuple[Layo
     assert plan_rebalance_moves(after, racks, racks) == []
 
 
+@pytest.mark.second_tier
 @given(clusters())
 def test_only_the_joining_node_receives_and_a_drained_node_never(cluster: tuple[Layout, Racks]) -> None:
     layout, racks = cluster
@@ -86,6 +88,7 @@ def test_only_the_joining_node_receives_and_a_drained_node_never(cluster: tuple[
     assert held(applied(layout, plan_rebalance_moves(layout, racks, range(last))))[last] == held(layout)[last]
 
 
+@pytest.mark.second_tier
 @given(clusters(), st.sets(st.integers(0, 2), min_size=1), st.integers(0, 10))
 def test_a_drain_moves_only_what_it_must_also_if_interrupted(
     cluster: tuple[Layout, Racks], leaving: set[int], done: int
@@ -104,6 +107,7 @@ def test_a_drain_moves_only_what_it_must_also_if_interrupted(
     assert plan_moves_off_nodes(applied(layout, moves[:done]), racks, racks, leaving) == moves[done:]
 
 
+@pytest.mark.second_tier
 def test_new_nodes_get_a_part_of_every_topic_among_ten_thousand_partitions() -> None:
     racks = {node: "abc"[node % 3] for node in range(12)}
     rows = place_replicas(range(9), 10_000, 3, 0, racks)

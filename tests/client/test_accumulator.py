@@ -366,6 +366,7 @@ class Partition:
         return len(self.values) - header.count
 
 
+@pytest.mark.second_tier
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.sampled_from("ssslrfnqde"), max_size=60), st.integers(1, 12))
 def test_whatever_the_network_loses_each_record_is_there_once_and_in_order(fates: list[str], count: int) -> None:

@@ -117,6 +117,7 @@ def test_fastavro_reads_what_we_write_and_we_read_what_it_writes(order: Order) -
     assert CODEC.decode(payload) == CODEC.decode(written(schema, theirs)) == order
 
 
+@pytest.mark.second_tier
 @settings(max_examples=200)
 @given(st.integers(0, 200), st.integers(0, 3), st.binary(max_size=12))
 def test_damaged_bytes_give_an_object_or_a_value_error(at: int, lost: int, added: bytes) -> None:

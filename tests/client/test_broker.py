@@ -88,6 +88,7 @@ def test_batches_that_are_too_large_for_the_topic_are_sent_in_parts(bootstrap: s
     run(bootstrap, work)
 
 
+@pytest.mark.second_tier
 @pytest.mark.not_on_tansu("ListOffsets tells the beginning of the last batch for the end")
 def test_many_records_keep_their_order_by_key_and_are_placed_by_murmur2(bootstrap: str) -> None:
     async def work(client: Client, topic: str) -> None:

@@ -128,6 +128,7 @@ def test_a_record_that_cannot_be_deserialized_stays_where_it_is_and_takes_no_oth
     consumer.close()
 
 
+@pytest.mark.second_tier
 def test_a_seek_by_the_listener_comes_before_the_first_record(
     kafka: ModuleType, bootstrap: str, producer: Any, topic: str
 ) -> None:
@@ -178,6 +179,7 @@ def test_a_group_goes_on_where_it_has_committed(
     assert admin.delete_groups([topic]) == {topic: "OK"}
 
 
+@pytest.mark.second_tier
 @pytest.mark.not_on_tansu("ListOffsets tells the beginning of the last batch for the end")
 def test_partitions_that_are_assigned_are_sought_and_paused(
     kafka: ModuleType, bootstrap: str, producer: Any, topic: str
@@ -239,6 +241,7 @@ def test_a_pattern_finds_topics_and_a_listener_is_told(
     assert told[-1] == ("revoked", everything)
 
 
+@pytest.mark.second_tier
 def test_iterating_ends_after_consumer_timeout_ms(kafka: ModuleType, bootstrap: str, producer: Any, topic: str) -> None:
     for number in range(3):
         producer.send(topic, b"%d" % number, partition=0)
@@ -351,6 +354,7 @@ def test_transactions_are_aborted_committed_described_and_fenced(
             producer.commit_transaction()
 
 
+@pytest.mark.second_tier
 @pytest.mark.not_on_tansu("DeleteRecords is not tried there")
 def test_a_position_that_was_deleted_goes_to_the_end_by_default(
     kafka: ModuleType, bootstrap: str, topic: str, producer: Any

@@ -303,6 +303,7 @@ def test_a_cancelled_send_leaves_its_record_on_the_way_once(
     assert values == [b"first", *(b"%d" % number for number in range(100))]
 
 
+@pytest.mark.second_tier
 def test_cancelled_reads_lose_no_record(logeion_broker: Broker, logeion_topic: TopicFactory) -> None:
     topic = logeion_topic()
     seen: list[int] = []

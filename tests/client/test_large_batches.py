@@ -76,6 +76,7 @@ def deliver(acc: Accumulator, broker: SmallPartition, fates: str = "") -> None:
     raise AssertionError("it does not come to an end")
 
 
+@pytest.mark.second_tier
 @settings(max_examples=150, deadline=None)
 @example(sizes=[30, 0], limit=100, fates="l", codec=0, idempotent=True)
 @given(

@@ -150,6 +150,7 @@ def test_range_gives_each_topic_in_even_runs_in_the_order_of_members(
         assert max(len(run) for run in runs) - min(len(run) for run in runs) <= 1
 
 
+@pytest.mark.second_tier
 @settings(deadline=None)
 @given(members, counts, members)
 def test_sticky_gives_everything_once_evenly_and_moves_no_more_than_it_must(

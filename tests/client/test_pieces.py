@@ -96,6 +96,7 @@ def test_the_decoder_gives_the_records_that_were_encoded(batches, most, start, s
     assert position.error is None and position.next_record == max(start, end)
 
 
+@pytest.mark.second_tier
 @given(
     FIELDS,
     CODECS,

@@ -40,6 +40,7 @@ def test_records_travel_with_the_right_password_only(broker, mechanism):
     assert "teapot" not in str(refused.value)
 
 
+@pytest.mark.second_tier
 def test_records_with_acks_0_leave_before_the_producer_closes(broker):
     topic = broker.topic()
     with kafka.KafkaProducer(acks=0, **broker.admin) as producer:
@@ -83,6 +84,7 @@ def test_a_client_with_too_little_security_is_told_which_setting_to_change(broke
         logeion.connect(**broker.admin | {"security_protocol": protocol})
 
 
+@pytest.mark.second_tier
 def test_librdkafkas_ways_to_trust_a_broker_are_obeyed(broker, tmp_path, monkeypatch):
     def connect(key, value):
         logeion.connect(config={key: value}, **{k: v for k, v in broker.admin.items() if k != "ssl_cafile"}).close()

@@ -72,6 +72,7 @@ def test_many_threads_send_through_one_producer(bootstrap: str, topic: str) -> N
             producer.send(topic, b"late")
 
 
+@pytest.mark.second_tier
 def test_a_full_buffer_blocks_as_long_as_it_may_and_then_raises(broker: tuple[str, Broker | None], topic: str) -> None:
     address, process = broker
     if process is None:
@@ -115,6 +116,7 @@ def test_what_was_sent_leaves_before_the_interpreter_does(bootstrap: str, topic:
         assert count(client, topic, 100) == 100
 
 
+@pytest.mark.second_tier
 def test_what_cannot_be_sent_before_the_interpreter_exits_is_said(
     broker: tuple[str, Broker | None], topic: str
 ) -> None:
@@ -161,6 +163,7 @@ def test_producers_consumers_and_admins_also_stand_alone(bootstrap: str, topic: 
         assert logeion.Admin.of(client._cluster, client._background).topic(topic).name == topic
 
 
+@pytest.mark.second_tier
 def test_a_consumer_that_nobody_closed_is_told_at_exit_and_holds_up_no_producer(bootstrap: str, topic: str) -> None:
     code = (
         "import logeion, sys\n"

@@ -177,6 +177,7 @@ def test_offsets_are_committed_with_the_records_and_an_abort_rewinds(
     assert committed(kafka_bootstrap, name) == [b"0", b"1", b"2"]
 
 
+@pytest.mark.second_tier
 def test_a_transaction_fails_if_its_consumer_lost_the_partition_and_got_it_back(
     kafka_bootstrap: str, client: logeion.Client, name: str, source: str
 ) -> None:

@@ -37,6 +37,7 @@ def batch_of(*offsets: int) -> bytes:
     return build_batch([Record(offset, 0, None, b"%d" % offset) for offset in offsets])
 
 
+@pytest.mark.second_tier
 @given(
     offsets=st.sets(st.integers(0, 60)).map(sorted),
     size=st.integers(1, 5),

@@ -28,6 +28,7 @@ def test_a_number_is_read_with_any_marks_and_signs(cents, marks, data):
     assert values("number", data.draw(st.sampled_from(forms)).format(digits)) == [number]
 
 
+@pytest.mark.second_tier
 @given(st.lists(st.dates(date(1900, 1, 1), date(2199, 1, 1)), min_size=1, max_size=4), st.data())
 def test_dates_are_read_rightly_or_refused_as_ambiguous(days, data):
     forms = ["%d/%m/%Y", "%m/%d/%Y", "%m-%d-%Y", "%d.%m.%Y", "%Y/%m/%d", "%Y%m%d", "%d %b %Y", "%B %d, %Y", "%F 00:00"]

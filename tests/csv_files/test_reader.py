@@ -279,6 +279,7 @@ def test_with_separator_and_header_a_row_waits_for_no_sample():
     ]
 
 
+@pytest.mark.second_tier
 def test_memory_does_not_grow_with_the_rows():
     def peak(pieces):
         tracemalloc.start()
@@ -296,6 +297,7 @@ CELLS = st.text("ab1,;\t|\"'\r\n =-+@*.é", max_size=6) | st.text(max_size=4)
 TABLES = st.integers(1, 3).flatmap(lambda n: st.lists(st.lists(CELLS, min_size=n, max_size=n), min_size=1, max_size=5))
 
 
+@pytest.mark.second_tier
 @given(TABLES, st.sampled_from(",;\t|"), st.integers(1, 40))
 def test_written_rows_come_back_or_the_error_names_the_option_that_brings_them_back(table, separator, size):
     names = ["id", "some name", "x"][: len(table[0])]
@@ -318,6 +320,7 @@ def test_no_written_cell_is_a_formula(cells):
         assert not cell.lstrip().startswith("-") or set(cell[1:]) <= set("0123456789.,eE+-")
 
 
+@pytest.mark.second_tier
 @given(TABLES, st.sampled_from(",;\t|"), st.sampled_from([csv.QUOTE_MINIMAL, csv.QUOTE_ALL]))
 def test_what_python_writes_is_read_or_refused_but_never_misread(table, separator, quoting):
     table = [["k", *(cell.strip().lstrip("'") for cell in row)] for row in table]

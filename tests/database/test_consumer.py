@@ -128,6 +128,7 @@ def test_a_member_that_has_lost_its_partition_applies_nothing_twice(db, consume,
     applies(db, first, "1", "2", "3", "4")
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("protocol", ["classic", pytest.param("consumer", marks=pytest.mark.release)])
 def test_members_that_come_and_go_apply_each_record_once(db, background, logeion_client, logeion_topic, protocol):
     topic, values, members = logeion_topic(partitions=4), [], []
@@ -153,6 +154,7 @@ def test_members_that_come_and_go_apply_each_record_once(db, background, logeion
     assert db.done() == sorted(values)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("is_running", [False, True])
 def test_a_restored_database_gets_each_event_once_and_the_new_ones_too(
     db, consume, topic, logeion_client, monkeypatch, is_running
@@ -177,6 +179,7 @@ def test_a_restored_database_gets_each_event_once_and_the_new_ones_too(
     applies(db, running, *values, "a:after the restore")
 
 
+@pytest.mark.second_tier
 def test_a_group_that_the_database_does_not_know_is_refused_until_it_is_deleted(
     db, consume, topic, logeion_client, logeion_broker, monkeypatch
 ):
@@ -194,6 +197,7 @@ def test_a_group_that_the_database_does_not_know_is_refused_until_it_is_deleted(
     applies(db, consume(), "a:1")
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("is_running", [False, True])
 def test_a_topic_that_was_created_again_is_refused_until_its_offsets_are_deleted(
     db, consume, send, topic, logeion_client, is_running
@@ -211,6 +215,7 @@ def test_a_topic_that_was_created_again_is_refused_until_its_offsets_are_deleted
     applies(db, consume(), "old", "1", "2")
 
 
+@pytest.mark.second_tier
 def test_a_topic_that_was_created_again_before_its_first_record_is_read(db, consume, send, topic, logeion_client):
     running = consume()
     until(lambda: db.count("logeion_offsets"), 60)
@@ -221,6 +226,7 @@ def test_a_topic_that_was_created_again_before_its_first_record_is_read(db, cons
     applies(db, consume(), "1")
 
 
+@pytest.mark.second_tier
 def test_records_that_were_deleted_unread_are_an_error_but_deleted_markers_are_not(
     db, consume, send, topic, logeion_client
 ):

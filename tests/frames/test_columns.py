@@ -171,6 +171,7 @@ def test_a_json_schema_gives_its_columns(schema: Any, columns: Any) -> None:
     assert shown(column_type_of_schema(parse_schema("JSON", json.dumps(schema)))) == columns
 
 
+@pytest.mark.second_tier
 def test_a_small_schema_with_millions_of_columns_is_refused() -> None:
     inner: Any = {"type": "record", "name": "R0", "fields": []}
     for level in range(1, 11):

@@ -205,6 +205,7 @@ def test_verify_finds_a_wrong_index_and_a_start_writes_it_again(damage: bytes, d
     assert txn_index.decode(disk.read_file(INDEX, 100)) == [Ended(1, 2, 3, 4)]
 
 
+@pytest.mark.second_tier
 @given(st.integers(0, 500), st.integers(0, 1600), st.integers(0, 200))
 def test_the_search_in_an_index_finds_all_later_entries_also_in_a_shortened_file(
     count: int, offset: int, cut: int

@@ -125,6 +125,7 @@ def test_every_command_and_flag_is_there() -> None:
     assert set(entries) == {*paths, "Common options"}
 
 
+@pytest.mark.second_tier
 def test_every_setting_is_there() -> None:
     of_nodes = {line.split()[0] for line in output("config", "show", "--origin").splitlines()[1:] if line}
     ours, _, kafkas = PAGES["settings.md"].partition("## Kafka's broker settings")

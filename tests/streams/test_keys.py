@@ -152,7 +152,8 @@ def test_a_sample_is_bounded_and_keeps_early_and_recent_keys() -> None:
     assert len(sample.keys) <= keys.KEYS_MAX and {0, number} <= sample.keys.keys()
 
 
-@pytest.mark.parametrize("running", [False, pytest.param(True, marks=pytest.mark.second_tier)])
+@pytest.mark.second_tier
+@pytest.mark.parametrize("running", [False, True])
 def test_a_process_sees_the_keys_of_the_tasks_of_others(scene: Scene, monkeypatch: Any, running: bool) -> None:
     counter, follow = scene.counter(partitions=2), Runtime._apply_assignment
     monkeypatch.setattr(
@@ -185,6 +186,7 @@ def test_records_from_before_the_first_start_are_no_finding_but_those_of_an_earl
     assert scene.values(counter.sink, 3) == [1, 2, 3]
 
 
+@pytest.mark.second_tier
 def test_a_key_that_equals_the_records_key_by_chance_makes_no_join_by_that_key(caplog: Any) -> None:
     driver, users = joining(key_of=lambda order: Key(order.value)), [number * number % 11 for number in range(1, 40)]
     send(driver, USERS, range(11))

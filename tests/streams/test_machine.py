@@ -173,6 +173,7 @@ def test_a_timer_by_the_wall_clock_fires_without_a_record() -> None:
     assert values(driver, OUT) == [110, 120, 130]
 
 
+@pytest.mark.second_tier
 @settings(max_examples=40)
 @given(st.lists(st.tuples(st.sampled_from("abcdefghijkl"), st.none() | st.integers(0, 9), st.booleans()), min_size=20))
 def test_rows_are_due_in_order_whatever_is_saved_and_paged(steps: list[tuple[str, int | None, bool]]) -> None:

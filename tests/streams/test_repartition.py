@@ -148,6 +148,7 @@ def test_tasks_at_any_speed_and_with_crashes_give_the_results_of_a_plain_loop(se
     assert (world.results(stock.out), world.counts.late, world.counts.records) == (right, 0, 200)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("spread_ms", [1, 40])
 @pytest.mark.usefixtures("small_batches")
 def test_a_replay_of_equal_or_disordered_times_always_gives_the_same(spread_ms: int) -> None:

@@ -54,6 +54,7 @@ def test_windows_go_on_after_a_wrong_clock(kind: Any, step_ms: int, records_mean
     assert totals == [3] * (2 if isinstance(kind, Hopping) else 1)
 
 
+@pytest.mark.second_tier
 @settings(max_examples=60)
 @given(
     st.sampled_from(KINDS),

@@ -58,6 +58,7 @@ def aborts(rig: Rig) -> list[list[tuple[int, ...]]]:
     return [[abort[:3] for abort in index.aborted] for index in rig.indexes()]
 
 
+@pytest.mark.second_tier
 def test_the_bucket_gets_each_record_once_and_the_manifest_stays_small(rig: Rig, leader: Host) -> None:
     written = leader.write(82) | leader.write(1, 30)
     rig.run(200)
@@ -133,6 +134,7 @@ def test_a_log_that_was_compacted_is_uploaded_with_its_gaps(rig: Rig) -> None:
     assert list(rig.records()) == [0, 7, 8]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("position", [6, 70], ids=["offset", "record"])
 def test_a_lost_abort_marker_stops_the_upload_until_gaps_are_allowed(rig: Rig, leader: Host, position: int) -> None:
     write(leader.log, 7)

@@ -27,6 +27,7 @@ def test_damaged_frames_raise_wire_errors_only() -> None:
     assert {"CorruptMessageError", "InvalidRecordError", "DecompressionError"} < set(outcomes)
 
 
+@pytest.mark.second_tier
 def test_a_run_goes_on_where_it_stopped(tmp_path: Path) -> None:
     state, results = tmp_path / "state", tmp_path / "results.jsonl"
     common = ["--seed", "5", "--resume", str(state), "--results", str(results)]

@@ -59,6 +59,7 @@ def test_any_name_and_password_get_through(mechanism: str, user: str, password: 
     assert sasl.parse_plain_message(next(sasl.plain_client_exchange(user, password))) == (user, password)
 
 
+@pytest.mark.second_tier
 @given(st.integers(0, 3), st.integers(0, 200), st.integers(0, 255))
 def test_scram_fails_if_a_byte_changes_on_the_way(which: int, at: int, byte: int) -> None:
     changed = bytearray(EXAMPLE[which])
@@ -91,6 +92,7 @@ def test_the_client_refuses_a_weak_or_endless_challenge(challenge: bytes) -> Non
         client.send(challenge)
 
 
+@pytest.mark.second_tier
 @given(st.text("aZ09._~+/-", min_size=1), st.dictionaries(st.text("abX", min_size=1), st.text("auth= ,\t")))
 def test_a_token_gets_through_beside_any_extensions(token: str, extensions: dict[str, str]) -> None:
     assert sasl.parse_bearer_message(next(sasl.bearer_client_exchange(token, extensions))) == (token, "")

@@ -24,6 +24,7 @@ RECORDS = st.lists(
 ).map(lambda rows: [Record(offset, *row) for offset, row in enumerate(rows)])
 
 
+@pytest.mark.second_tier
 @example([Record(0, 1, b"k", b"\0\0", [])], 6, b"\2")  # the value is a byte shorter than its record needs
 @given(RECORDS, st.integers(0, 500), st.binary(max_size=2))
 def test_walk_and_parser_agree_on_whole_and_on_damaged_records(records: list[Record], at: int, noise: bytes) -> None:

@@ -46,6 +46,7 @@ def test_the_leader_moves_back_after_a_minute(world: World, new_controller: bool
     assert world.state().leader == 1
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(("pause_s", "successor"), [(30, 3), (61, 1)])
 def test_the_next_node_that_stops_avoids_the_restarted_one(world: World, pause_s: int, successor: int) -> None:
     world.elapse(pause_s, beating=ALL)

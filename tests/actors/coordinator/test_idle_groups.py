@@ -139,6 +139,7 @@ def test_metrics_get_few_unused_groups_and_each_group_that_returns(monkeypatch: 
     assert page.left_out == 2
 
 
+@pytest.mark.second_tier
 def test_unchanged_groups_take_little_memory_and_lose_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_table, "NEW_GROUPS", 5)
     index = indexed()

@@ -37,6 +37,7 @@ class Stored:
         return self.cutter.trim_to_acquired(queue, self.span, [(offset, offset, 1) for offset in offsets], self.read)
 
 
+@pytest.mark.second_tier
 @settings(max_examples=60)
 @given(st.integers(), st.sampled_from([NONE, SNAPPY, LZ4, ZSTD]), st.sampled_from([None, 77]))
 def test_a_cut_has_each_acquired_record_unchanged(seed: int, codec: int, append_time_ms: int | None) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -63,6 +64,7 @@ def test_a_batch_is_gone_after_two_generations_and_then_no_timer_runs() -> None:
 steps = st.tuples(st.integers(0, 1), st.sampled_from([*["add"] * 5, "unseen", "cut", "age"]), st.integers(1, 3))
 
 
+@pytest.mark.second_tier
 @settings(max_examples=100, deadline=None, database=None)
 @given(steps=st.lists(steps, max_size=25))
 def test_a_tail_gives_what_the_log_has_or_nothing(steps: list[tuple[int, str, int]]) -> None:

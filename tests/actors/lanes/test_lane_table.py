@@ -128,6 +128,7 @@ def test_a_listener_that_shares_no_connection_has_one_for_each_lane(tmp_path: Pa
     run(tmp_path, body)
 
 
+@pytest.mark.second_tier
 def test_an_actor_is_replaced_under_its_name_while_others_dial(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         third = LaneTable(world.near.loop, socket_path(tmp_path, "third"))

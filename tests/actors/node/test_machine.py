@@ -266,6 +266,7 @@ def test_a_partition_killed_every_second_comes_back_without_delay(host: Host) ->
         host.settle()
 
 
+@pytest.mark.second_tier
 def test_a_partition_that_crashes_as_soon_as_it_serves_is_slowed_down(host: Host) -> None:
     host.create("orders")
     host.settle()

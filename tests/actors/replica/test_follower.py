@@ -159,6 +159,7 @@ async def test_a_leader_that_is_killed_comes_back_in_another_epoch(world: World)
         await world.agreed(2, 3)
 
 
+@pytest.mark.second_tier
 @running
 async def test_leadership_goes_round_under_load_and_nothing_acknowledged_is_lost(world: World) -> None:
     acknowledged: dict[int, bytes] = {}
