@@ -116,6 +116,8 @@ class MirrorJudge:
         self.report = mirrors.PromotionReport()
         self._is_final = False
         self._read: dict[str, int] = defaultdict(int)
+        # By directory and leader epoch. A forced promotion does not wait until these ends are committed.
+        self._ends_before_promotion: dict[tuple[str, int], int] = {}
 
     @property
     def is_promoted(self) -> bool:
@@ -134,6 +136,11 @@ class MirrorJudge:
 
     # Logs
 
+    def on_appended(self, truth: Truth, last: Batch) -> None:
+        """A leader's log ends with this batch."""
+        if not self.is_promoted:
+            self._ends_before_promotion[truth.directory, last.epoch] = last.next
+
     def committed(self, truth: Truth) -> None:
         while batch := truth.batches.get(self._read[truth.directory]):
             self._read[truth.directory] = batch.next
@@ -142,18 +149,19 @@ class MirrorJudge:
             if truth.directory.startswith(OFFSETS_TOPIC):
                 self._offsets(batch)
             else:
-                self._enter(truth, entry_of(batch))
+                end = self._ends_before_promotion.get((truth.directory, batch.epoch), 0)
+                self._enter(truth, entry_of(batch), after_promotion=self.is_promoted and batch.base >= end)
 
-    def _enter(self, truth: Truth, entry: Entry) -> None:
+    def _enter(self, truth: Truth, entry: Entry, *, after_promotion: bool) -> None:
         ledger, where = self.ledgers[truth.key[1]], f"offset {entry.base} of {truth.directory}"
         if ledger.is_emptied and not ledger.own:
-            entry = self._after_emptying(ledger, entry, self.source.logs[truth.key[1]].history)
+            entry = self._after_emptying(ledger, entry, self.source.logs[truth.key[1]].history, after_promotion)
         if entry.control:
             ledger.unended.discard(entry.producer)
         found = [difference([*ledger.copied, entry], history) for history in self.source.logs[truth.key[1]].histories]
         key = entry.records[0].key if entry.records else None
-        if key == OWN_KEY or (key == ABORT and self.is_promoted and (ledger.own or all(found))):
-            if not self.is_promoted:
+        if key == OWN_KEY or (key == ABORT and after_promotion and (ledger.own or all(found))):
+            if not after_promotion:
                 raise Violated(f"M2: a client has written {where} before the promotion")
             ledger.own.append(entry)
             self.world.count("aborted by the promotion" if entry.control else "written after the promotion")
@@ -165,12 +173,12 @@ class MirrorJudge:
             ledger.copied.append(entry)
             self.world.count("padded" if not entry.records else "marker copied" if entry.control else "copied")
 
-    def _after_emptying(self, ledger: Ledger, entry: Entry, history: History) -> Entry:
+    def _after_emptying(self, ledger: Ledger, entry: Entry, history: History, after_promotion: bool) -> Entry:
         """An emptied copy may begin again behind a gap. Aborts of its open transactions count as padding there."""
         opened = ledger.unended | outcomes(ledger.copied)[1].keys()
         is_gone = entry.base < history.start or entry.base in history.compacted
         is_abort = entry.producer in opened and [record.key for record in entry.records] == [ABORT]
-        if entry.records and not (is_abort and is_gone and not self.is_promoted):
+        if entry.records and not (is_abort and is_gone and not after_promotion):
             ledger.is_emptied = False
             return entry
         if opened and entry.producer < 0 and entry.base < history.start:

@@ -127,7 +127,7 @@ class MirrorProcess(Faulty):
 
 
 class _Judge(CleanedJudge):
-    """Tells the mirror's judge of stops and trims."""
+    """Tells the mirror's judge of stops, appends and trims."""
 
     world: MirrorWorld
 
@@ -137,6 +137,11 @@ class _Judge(CleanedJudge):
         for key, stop in self.image.mirror_stops.items():
             if key not in known:
                 self.world.mirror.stopped(stop)
+
+    def logged(self, host: int, truth: Truth, *, leader: str, epoch: int, alive: bool = True) -> None:
+        super().logged(host, truth, leader=leader, epoch=epoch, alive=alive)
+        if leader and (batches := self.replica(host, truth).here.batches):
+            self.world.mirror.on_appended(truth, batches[-1])
 
     def trimming(self, host: int, truth: Truth, offset: int, high_watermark: int) -> None:
         super().trimming(host, truth, offset, high_watermark)
