@@ -190,7 +190,7 @@ class VoterStorage:
             )
         if (entries and not entries_matching_snapshot(snapshot, entries)) or log.end_offset < snapshot.end:
             # A snapshot of another history was installed, and the crash came before the log was cut.
-            log.clear_and_start_at(snapshot.end)
+            self._reset_log(snapshot.end)
             entries = []
         known = max(snapshot.term, entries[-1].term if entries else 0)
         if state is None:
@@ -281,10 +281,17 @@ class VoterStorage:
         # The rename is durable with the step's sync, like the rest of the step.
         self.log.store.replace_file(names.QUORUM_STATE, msgspec.json.encode(state) + b"\n", durable=True)
 
+    def _reset_log(self, start: int) -> None:
+        """Remove all entries, and begin at ``start``."""
+        if self.log.end_offset >= start:
+            # If the start rose first, a crash could leave entries of another history that seem to follow the snapshot.
+            self.log.truncate(self.log.start_offset)
+        self.log.clear_and_start_at(start)
+
     def _delete_before_snapshot(self, write: SaveSnapshot) -> None:
         """Delete the entries and the older snapshots that this snapshot replaces."""
         if write.reset:
-            self.log.clear_and_start_at(write.snapshot.end)
+            self._reset_log(write.snapshot.end)
         else:
             try:
                 self.log.roll()

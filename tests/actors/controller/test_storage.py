@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import itertools
 import json
 from pathlib import Path
 
@@ -258,6 +260,26 @@ def test_two_controllers_cannot_have_one_log(tmp_path: Path) -> None:
     with pytest.raises(StorageError):
         opened(tmp_path)
     storage.close()
+
+
+@pytest.mark.parametrize("end", [2, 5, 8])
+def test_a_crash_while_a_snapshot_replaces_the_log_leaves_nothing_of_the_other_history(end: int) -> None:
+    install, following = [SaveSnapshot(snapshot(5, 3, topic(1)), 5, True)], entry(5, 3, topic(2))
+    for step in itertools.count():
+        disk = MemoryDisk()
+        storage, _ = opened(Path("/data"), disk)
+        storage.apply_writes([SaveVote(5, 2), AppendLog([Entry(0, 1), *(Entry(at, 4) for at in range(1, end))])])
+        disk.crash_at = disk.steps + step
+        with contextlib.suppress(Crash):
+            storage.apply_writes(install)
+            break
+        disk.crash_process()
+        storage, stored = opened(Path("/data"), disk)
+        if stored.snapshot.end < 5:
+            storage.apply_writes(install)
+        storage.apply_writes([AppendLog([following])])
+        assert storage.log.leader_epoch_cache.entries == [(3, 5)]
+    assert step > 10
 
 
 def test_a_snapshot_that_is_gone_is_missed(tmp_path: Path) -> None:
