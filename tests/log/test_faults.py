@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import itertools
+from pathlib import Path
 
 import pytest
 
+from logeion.log.checks.verify import Verifier
 from logeion.log.config import LogConfig
+from logeion.log.disk.store import SyncNeededError
 from logeion.log.formats import names
 from logeion.log.log import Log
 from logeion.wire.errors import LogeionError, StorageError
@@ -474,3 +478,81 @@ def test_a_segment_that_is_truncated_and_closed_at_the_recovery_point_keeps_its_
     log.roll()
     disk.crash_host(content, "kept")
     assert open_log(disk).segments[0].max_timestamp_and_offset() == (2000, 1)
+
+
+def batch_at(offset: int, epoch: int) -> bytes:
+    data = bytes(batch(b"x" * 600)[0])
+    return offset.to_bytes(8, "big") + data[8:12] + epoch.to_bytes(4, "big") + data[16:]
+
+
+def test_a_mirrors_leader_keeps_its_epoch_when_its_first_write_fails(disk: MemoryDisk, log: Log) -> None:
+    log.become_leader(2)
+    disk.fail("write", ".log", errno.ENOSPC)
+    with pytest.raises(StorageError):
+        log.append_fetched(batch_at(1, 2), now_ms=0)
+    disk.heal()
+    append(log, b"after the promotion")
+    log.become_leader(3)
+    assert log.leader_epoch_cache.entries == [(1, 0), (2, 1), (3, 2)]
+
+
+@pytest.mark.parametrize("clean", [False, True])
+@pytest.mark.parametrize("full_at", [names.EPOCHS, "00.log", "02.log"])
+def test_a_follower_keeps_the_epochs_of_a_fetch_that_is_written_in_part(disk: MemoryDisk, full_at, clean) -> None:
+    fetched = [batch_at(0, 1), batch_at(1, 2), batch_at(2, 2)]
+    log = open_log(disk, segment_bytes=1500)
+    log.append_fetched(fetched[0], now_ms=0)
+    log.close()
+    log = open_log(disk, segment_bytes=1500)
+    disk.fail("write", full_at, errno.ENOSPC)
+    with pytest.raises(StorageError):
+        log.append_fetched(b"".join(fetched[1:]), now_ms=0)
+    disk.heal()
+    log.close(clean=clean)
+    log = open_log(disk)
+    assert log.leader_epoch_cache.entries == [(1, 0), (2, 1)][: log.end_offset]
+
+
+def test_a_follower_forgets_the_epoch_of_a_failed_write_also_on_disk(disk: MemoryDisk) -> None:
+    """The next leader may have older records at that offset."""
+    log = open_log(disk, segment_bytes=10_000)
+    log.append_fetched(batch_at(0, 1), now_ms=0)
+    log.close()
+    log = open_log(disk, segment_bytes=10_000)
+    disk.fail("write", ".log", errno.ENOSPC)
+    with pytest.raises(StorageError):
+        log.append_fetched(batch_at(1, 2), now_ms=0)
+    disk.heal()
+    with pytest.raises(SyncNeededError):
+        log.append_fetched(batch_at(1, 1), now_ms=0, may_sync=False)
+    log.append_fetched(batch_at(1, 1), now_ms=0)
+    log.append_fetched(batch_at(2, 1), now_ms=0, may_sync=False)
+    log.close(clean=False)
+    assert open_log(disk).leader_epoch_cache.entries == [(1, 0)]
+
+
+def test_a_follower_knows_the_epoch_of_each_record_after_a_crash_at_any_step_of_a_fetch() -> None:
+    epochs = [1, 2, 3, 3, 4, 5]
+    for step in itertools.count():
+        disk = MemoryDisk()
+        open_log(disk).close()
+        log = open_log(disk, segment_bytes=1500)
+        disk.crash_at = disk.steps + step
+        with contextlib.suppress(Crash):
+            log.append_fetched(b"".join(itertools.starmap(batch_at, enumerate(epochs))), now_ms=0)
+            break
+        disk.crash_process()
+        log = open_log(disk)
+        assert list(map(log.leader_epoch_cache.epoch_at, range(log.end_offset))) == epochs[: log.end_offset]
+    assert len(log.segments) == 3
+
+
+def test_a_wrong_epoch_file_is_reported_and_a_start_without_it_rebuilds_it(disk: MemoryDisk) -> None:
+    log = open_log(disk, segment_bytes=1500)
+    log.append_fetched(batch_at(0, 1) + batch_at(1, 2) + batch_at(2, 2), now_ms=0)
+    log.close()
+    log.store.replace_file(names.EPOCHS, b"0\n1\n1 0\n", durable=True)
+    (problem,) = Verifier(Path(DIRECTORY), log.store.files).run().problems
+    assert problem.what == "offset 1 was written in epoch 2, not 1"
+    log.store.unlink(names.EPOCHS)
+    assert open_log(disk).leader_epoch_cache.entries == [(1, 0), (2, 1)]

@@ -216,17 +216,17 @@ class Appender:
             expected, latest = header.next_offset, header.leader_epoch
             if header.attributes & CONTROL and header.producer_id >= 0:
                 markers[at] = read_txn_marker(whole[at:], header)
-        if not may_sync and (
-            gaps_end or (latest != state.epochs.latest_epoch and self._durability.must_sync_epoch_file)
-        ):
+        has_new_epoch = latest != state.epochs.latest_epoch
+        writes_epochs = has_new_epoch or state.is_epoch_file_stale
+        if not may_sync and (gaps_end or (writes_epochs and self._durability.must_sync_epoch_file)):
             raise SyncNeededError
         if gaps_end:
             gaps.allow_gaps_below(segments.store, gaps_end, segments.end)
-        run, epochs_changed = _Run(segments.active.size, segments.end), False
+        run = _Run(segments.active.size, segments.end)
         try:
             for at, header in headers:
                 if self._must_roll(run, header, config):
-                    self._write_batches(run, config, now_ms)
+                    self._write_fetched_batches(run, config, now_ms)
                     # A new segment begins at the log's end, even if compaction left a gap there: after a host crash a
                     # gap between segments means lost data.
                     self.roll(header.base_offset if header.last_offset - segments.end > MAX_RELATIVE else None)
@@ -235,18 +235,23 @@ class Appender:
                     run.apply_marker(producers, header, markers[at], header.base_offset, now_ms)
                 elif header.producer_id >= 0:
                     run.undo.append((header.producer_id, producers.apply_batch(header, header.base_offset, now_ms)))
-                epochs_changed |= state.epochs.record_epoch_start(header.leader_epoch, header.base_offset)
+                state.is_epoch_file_stale |= state.epochs.record_epoch_start(header.leader_epoch, header.base_offset)
                 run.buffers.append(whole[at : at + header.size])
                 run.add_batch(header.base_offset, header)
-            if epochs_changed:
-                state.write_epochs()
-            self._write_batches(run, config, now_ms)
+            self._write_fetched_batches(run, config, now_ms)
         except StorageError:
             run.roll_back_producers(producers)
-            state.epochs.truncate_end(segments.end)
+            if has_new_epoch:  # a mirror's leader keeps its own epoch, which may have no record yet
+                state.is_epoch_file_stale |= state.epochs.truncate_end(segments.end)
             raise
         if latest > state.epoch:
             state.set_leader_epoch(latest)
+
+    def _write_fetched_batches(self, run: _Run, config: LogConfig, now_ms: int) -> None:
+        """Their epochs are written first, because a start after a process crash reads only the log's tail."""
+        if self._state.is_epoch_file_stale:
+            self._state.write_epochs()
+        self._write_batches(run, config, now_ms)
 
     def _write_batches(self, run: _Run, config: LogConfig, now_ms: int) -> None:
         if not run.placed:

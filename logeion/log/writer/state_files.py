@@ -34,6 +34,8 @@ class StateFiles:
         self._lock = lock
         self._watermark = watermark
         self.epochs: EpochCache = epochs
+        # Whether the file may differ from ``epochs``: during the append of fetched batches, or after its failure.
+        self.is_epoch_file_stale: bool = False
         self.epoch: int = max(epoch, epochs.latest_epoch)
         self._fd = -1
 
@@ -82,6 +84,7 @@ class StateFiles:
         before the recovery point passes offset 0: a start after a host crash reads the epochs above that point from the
         records."""
         self._durability.write_epochs(self.epochs.encode())
+        self.is_epoch_file_stale = False
 
     def write_partition_state(self) -> None:
         """Write epoch, high watermark and log start, in place and without sync.
