@@ -17,7 +17,7 @@ from logeion.log.log import Log
 from logeion.wire.errors import LogeionError, StorageError
 from tests.harness.disk import Crash
 from tests.log.disk import MemoryDisk
-from tests.log.world import DIRECTORY, append, append_all, batch, open_log, records_of
+from tests.log.world import DIRECTORY, NOW, append, append_all, batch, open_log, records_of
 
 LOG_FILE = f"{DIRECTORY}/{0:020d}.log"
 
@@ -556,3 +556,34 @@ def test_a_wrong_epoch_file_is_reported_and_a_start_without_it_rebuilds_it(disk:
     assert problem.what == "offset 1 was written in epoch 2, not 1"
     log.store.unlink(names.EPOCHS)
     assert open_log(disk).leader_epoch_cache.entries == [(1, 0), (2, 1)]
+
+
+def bring_back_expired_segments(disk: MemoryDisk, now_ms: int) -> None:
+    """As power cuts do that undo the removal, and tear the state file."""
+    log = open_log(disk, segment_bytes=1500, retention_bytes=1500)
+    log.append_fetched(b"".join(itertools.starmap(batch_at, enumerate([1, 2, 2, 3, 4]))), now_ms=0)
+    log.advance_high_watermark(5)
+    log.sync()
+    files = disk.device.names[str(DIRECTORY)]
+    segments = {name: inode for name, inode in files.items() if name.endswith((names.LOG, "index"))}
+    log.apply_retention(now_ms)
+    assert log.start_offset == (5 if now_ms else 2)
+    log.close()
+    files.update(segments)
+    log.store.replace_file(names.STATE, b"torn", durable=True)
+
+
+@pytest.mark.parametrize("now_ms", [0, 2 * NOW])
+def test_expired_segments_that_come_back_have_their_epochs(disk: MemoryDisk, now_ms: int) -> None:
+    bring_back_expired_segments(disk, now_ms)
+    log = open_log(disk)
+    assert (log.start_offset, log.leader_epoch_cache.entries) == (0, [(1, 0), (2, 1), (3, 3), (4, 4)])
+
+
+@pytest.mark.parametrize("position", [15, 16], ids=["epoch", "magic"])
+def test_a_corrupt_expired_segment_that_comes_back_stops_no_leader(disk: MemoryDisk, position: int) -> None:
+    bring_back_expired_segments(disk, 2 * NOW)
+    disk.names[LOG_FILE].data[position] ^= 64
+    log = open_log(disk)
+    log.become_leader(5)
+    assert append(log, b"new").first_offset == 5

@@ -145,6 +145,11 @@ class Recovery:
         if tier is not None:
             epochs = with_remote_epochs(epochs, tier, log_start)
             restore_producer_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
+        elif state is None:
+            try:
+                epochs = _with_expired_epochs(epochs, segments, log_start, end)
+            except DamageError as error:
+                self._store.record_warning(str(error))
         drafted = NEXT_POINT in listing.leftovers
         trusted = self._trusted_txn_index_end(segments, stop, end) if stop.may_have_lost_pages or drafted else end
         replayed = replay_producer_state(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
@@ -537,6 +542,24 @@ class Recovery:
             if epoch > cache.latest_epoch and start < next_offset:
                 cache.record_epoch_start(epoch, start)
         return cache
+
+
+def _with_expired_epochs(found: EpochCache, segments: SortedDict[int, Segment], log_start: int, end: int) -> EpochCache:
+    """Without the state file, expired segments may be part of the log again. Only their batches have their epochs."""
+    known_from = found.entries[0][1] if found.entries else end
+    if known_from <= log_start:
+        return found
+    epochs = EpochCache()
+    for base in segments.irange(maximum=known_from - 1):
+        for _position, header in segments[base].walk_batches(0):
+            if header.base_offset >= known_from:
+                break
+            if header.leader_epoch < epochs.latest_epoch:
+                return found  # no checksum covers a batch's epoch
+            epochs.record_epoch_start(header.leader_epoch, max(header.base_offset, log_start))
+    for epoch, start in found.entries:
+        epochs.record_epoch_start(epoch, start)
+    return epochs
 
 
 def _first_in_doubt_offset(segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
