@@ -165,7 +165,7 @@ class Log:
             return
         had_marker = store.files.exists(store.file_path(names.CLEAN_SHUTDOWN))
         if store.read_small_file(names.EPOCHS, 1 << 24) != self.leader_epoch_cache.encode():
-            self.state.write_epochs()
+            self.state.write_epochs_at_start()
         with self._guard_truncation():
             self._truncation.finish_interrupted_reset(opened.found.log_start, self._now_ms)
         # A repair, recovery or an interrupted truncation may have shortened the log.

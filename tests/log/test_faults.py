@@ -558,6 +558,30 @@ def test_a_wrong_epoch_file_is_reported_and_a_start_without_it_rebuilds_it(disk:
     assert open_log(disk).leader_epoch_cache.entries == [(1, 0), (2, 1)]
 
 
+@pytest.mark.parametrize("full_during_retention", [False, True])
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_log_that_retention_emptied_opens_on_a_full_disk(disk: MemoryDisk, full_during_retention, leads) -> None:
+    log = open_log(disk)
+    log.append_fetched(batch_at(0, 3), now_ms=0)
+    log.advance_high_watermark(1)
+    log.sync()
+    if full_during_retention:
+        disk.fail("write", names.EPOCHS, errno.ENOSPC)
+    log.apply_retention(2 * NOW)
+    log.close()
+    disk.fail("write", names.EPOCHS, errno.ENOSPC)
+    log = open_log(disk)
+    assert (log.start_offset, log.end_offset, log.leader_epoch_cache.entries) == (1, 1, [])
+    disk.heal()
+    if leads:
+        log.become_leader(4)
+        append(log, b"new")
+    else:
+        log.append_fetched(batch_at(1, 2), now_ms=0)
+    disk.crash_host("kept", "lost")
+    assert open_log(disk).leader_epoch_cache.entries == [(4 if leads else 2, 1)]
+
+
 def bring_back_expired_segments(disk: MemoryDisk, now_ms: int) -> None:
     """As power cuts do that undo the removal, and tear the state file."""
     log = open_log(disk, segment_bytes=1500, retention_bytes=1500)

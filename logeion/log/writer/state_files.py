@@ -5,7 +5,7 @@ from __future__ import annotations
 from logeion.wire.errors import FencedLeaderEpochError, StorageError
 
 from ..disk.segments import Segments
-from ..disk.store import wrap_os_error
+from ..disk.store import is_disk_full, wrap_os_error
 from ..disk.sync import SyncHandle
 from ..formats import checkpoints, names
 from ..formats.epochs import EpochCache
@@ -34,7 +34,7 @@ class StateFiles:
         self._lock = lock
         self._watermark = watermark
         self.epochs: EpochCache = epochs
-        # Whether the file may differ from ``epochs``: during the append of fetched batches, or after its failure.
+        # Whether the file may differ from ``epochs``: during the append of fetched batches, or after a failed write.
         self.is_epoch_file_stale: bool = False
         self.epoch: int = max(epoch, epochs.latest_epoch)
         self._fd = -1
@@ -85,6 +85,18 @@ class StateFiles:
         records."""
         self._durability.write_epochs(self.epochs.encode())
         self.is_epoch_file_stale = False
+
+    def write_epochs_at_start(self) -> None:
+        """An empty log also opens on a full disk. Its epochs are then written before its first record."""
+        try:
+            self.write_epochs()
+        except StorageError as error:
+            if self._segments.size or self._segments.start < self._segments.end or not is_disk_full(error):
+                raise
+            # A power cut must not bring the old file back beside new records.
+            self._store.unlink(names.EPOCHS)
+            self._store.sync_directory()
+            self.is_epoch_file_stale = True
 
     def write_partition_state(self) -> None:
         """Write epoch, high watermark and log start, in place and without sync.
