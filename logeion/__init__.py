@@ -109,6 +109,8 @@ def __getattr__(name: str) -> object:
     home = _HOMES.get(name)
     if home is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    if home.startswith("logeion.client."):
+        importlib.import_module("logeion.client")  # docs/internals/ARCHITECTURE.md#late-imports
     module = importlib.import_module(home)
     value: object = module if home == f"{__name__}.{name}" else getattr(module, name)
     globals()[name] = value

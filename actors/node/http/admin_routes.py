@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import importlib
 from functools import partial
+from types import ModuleType
 from typing import TYPE_CHECKING
 
 from logeion.console.access import Need
@@ -51,6 +52,12 @@ _BODIES_MAX = {"/api/record/publish": 2 * 2**20}
 _FOLDER = f"{__name__.rsplit('.', 2)[0]}.admin"
 
 
+def import_route_module(name: str) -> ModuleType:
+    """A module of the folder ``admin``. Several threads may call this at once."""
+    importlib.import_module("logeion.client")  # docs/internals/ARCHITECTURE.md#late-imports
+    return importlib.import_module(f"{_FOLDER}.{name}")
+
+
 class AdminApi:
     """The routes."""
 
@@ -71,7 +78,7 @@ class AdminApi:
     async def _dispatch_route(self, name: str, call: Call) -> object:
         module, _, function = name.partition(".")
         # A thread does the imports, so that Node's heartbeats go on.
-        answer = getattr(await asyncio.to_thread(importlib.import_module, f"{_FOLDER}.{module}"), function)
+        answer = getattr(await asyncio.to_thread(import_route_module, module), function)
         if self._kafka is None:
             from ..admin import kafka
 

@@ -1,0 +1,108 @@
+"""Two threads may be the first to need a package that Logeion imports late.
+
+Each case runs in a new interpreter. One thread pauses in the import of a module, and then the other begins.
+The moments of the pause:
+
+- missed: the module is not in ``sys.modules``, and the thread does not yet hold its lock;
+- found: the thread holds the lock;
+- listed: the module is in ``sys.modules``, but still empty.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.harness.ports import free_ports
+
+PROGRAM = """
+import asyncio, importlib.machinery, sys, threading
+from concurrent.futures import ThreadPoolExecutor
+import logeion, logeion.testing
+{prepare}
+paused, resumed = threading.Event(), threading.Event()
+
+def pause_at(moment):
+    if moment == {moment!r} and not paused.is_set():
+        paused.set()
+        assert resumed.wait(60)
+
+class Pausing:
+    def find_spec(self, name, path, target=None):
+        if name != {module!r}:
+            return None
+        spec = importlib.machinery.PathFinder.find_spec(name, path)
+        create, execute = spec.loader.create_module, spec.loader.exec_module
+        spec.loader.create_module = lambda spec: pause_at("found") or create(spec)
+        spec.loader.exec_module = lambda module: pause_at("listed") or execute(module)
+        return spec
+
+sys.meta_path.insert(0, Pausing())
+sys.addaudithook(lambda event, details: event == "import" and details[0] == {module!r} and pause_at("missed"))
+with ThreadPoolExecutor(2) as threads:
+    first = threads.submit(lambda: {first})
+    assert paused.wait(60), "the module was imported before"
+    second = threads.submit(lambda: {second})
+    threading.Timer(0.5, resumed.set).start()  # nothing may happen: the second thread comes to wait for the first
+    first.result(), second.result()
+"""
+MOMENTS = ["found", "listed"]
+
+
+def race(module, moment, first, second, prepare=""):
+    program = PROGRAM.format(module=module, moment=moment, first=first, second=second, prepare=prepare)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stderr
+
+
+def test_two_threads_take_their_first_names_from_logeion():
+    race("logeion.client", "found", "logeion.connect", "logeion.Topic")
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("moment", MOMENTS)
+@pytest.mark.parametrize(
+    "name", ["aio", "Acl", "connect", "Job", "TopicScan", "ClientError", "testing.SecuredBroker", "testing.Kafka"]
+)
+def test_a_public_name_waits_for_the_clients_import(name, moment):
+    race("logeion.client", moment, "logeion.Start", f"logeion.{name}")
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("moment", MOMENTS)
+@pytest.mark.parametrize("part", ["registry.api", "frames.scan", "codecs.avro", "codecs.avro_units", "codecs.protobuf"])
+def test_a_late_part_of_the_client_waits_for_the_import_of_schemas(part, moment):
+    first, second = "__import__('logeion.schemas')", f"__import__('logeion.client.{part}')"
+    race("logeion.schemas", moment, first, second, "logeion.connect")
+
+
+CONSOLE = """
+import logeion.actors.node.http.routes
+from logeion.actors.node.http.admin_routes import import_route_module
+"""
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("moment", MOMENTS)
+@pytest.mark.parametrize("module", ["access", "records", "disks"])
+def test_the_console_takes_its_first_two_acts_at_once(module, moment):
+    race("logeion.client", moment, "import_route_module('topics')", f"import_route_module({module!r})", CONSOLE)
+
+
+BUCKET = """
+from logeion.tiering.s3 import Access, Keys, S3Store
+from logeion.tiering.stores import StoreError
+
+def read():
+    try:
+        asyncio.run(S3Store("s3://bucket", lambda: Access(Keys("a", "b"), "http://127.0.0.1:{port}")).get("a"))
+    except StoreError as error:
+        assert "the connection is refused" in str(error), error
+"""
+
+
+def test_a_bucket_takes_its_first_two_requests_at_once():
+    [port] = free_ports(1)
+    race("obstore.store", "missed", "read()", "read()", BUCKET.format(port=port))
