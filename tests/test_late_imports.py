@@ -72,6 +72,13 @@ def test_a_public_name_waits_for_the_clients_import(name, moment):
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("moment", MOMENTS)
+@pytest.mark.parametrize("module", ["compat.kafka", "database", "otel", "streams"])
+def test_a_public_module_waits_for_the_clients_import(module, moment):
+    race("logeion.client", moment, "logeion.connect", f"__import__('logeion.{module}')")
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("part", ["registry.api", "frames.scan", "codecs.avro", "codecs.avro_units", "codecs.protobuf"])
 def test_a_late_part_of_the_client_waits_for_the_import_of_schemas(part, moment):
     first, second = "__import__('logeion.schemas')", f"__import__('logeion.client.{part}')"
@@ -87,7 +94,7 @@ from logeion.actors.node.http.admin_routes import import_route_module
 @pytest.mark.second_tier
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("module", ["access", "records", "disks"])
-def test_the_console_takes_its_first_two_acts_at_once(module, moment):
+def test_the_console_takes_its_first_two_actions_at_once(module, moment):
     race("logeion.client", moment, "import_route_module('topics')", f"import_route_module({module!r})", CONSOLE)
 
 
