@@ -230,6 +230,7 @@ class TestTheCache:
         assert len(list(folder.iterdir())) == cache.ENTRIES_MAX
         assert [cache.get(name) for name in "12"] == [{}, {"a.so": b"2"}]
 
+    @pytest.mark.second_tier
     def test_gives_nothing_of_a_damaged_entry(self, folder):
         cache.put("key", files := {"a.so": b"first" * 9, "b.so": b"second" * 9})
         whole = (folder / "key.zip").read_bytes()
@@ -321,6 +322,7 @@ def test_only_a_build_that_is_plain_unasked_gets_advice(monkeypatch):
     )
 
 
+@pytest.mark.second_tier
 def test_an_unknown_build_is_refused(tmp_path, monkeypatch):
     monkeypatch.setenv(builds.VARIABLE, "fast")
     done = run_logeion("up", "--data", str(tmp_path), "--port", "0", "--admin-port", "0")

@@ -227,6 +227,7 @@ def is_start_marked() -> bool:
     return staleness.read_marked()["start"].origin.commit.endswith(text.STALE)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("state", ["uncommitted", "committed", "no history"])
 @pytest.mark.parametrize("file", ["client/code.py", "client/new.js", "client/README.md", "docs/a.py", "tests/a.py"])
 def test_only_other_product_source_needs_a_mark_before_a_release(compared_checkout, monkeypatch, file, state):

@@ -137,6 +137,7 @@ def answered(broker: Broker, request: Any, source: str = "") -> Any:
 # Quotas
 
 
+@pytest.mark.second_tier
 def test_a_producer_above_its_quota_is_held_also_on_a_new_connection(
     guarded: Broker, admin: logeion.Admin, wire: WireClient
 ) -> None:
@@ -162,6 +163,7 @@ def test_a_consumer_gets_a_second_of_its_quota_at_a_time(admin: logeion.Admin, w
         assert 15_000 < len(answer.responses[0].partitions[0].records) < 30_000 and answer.throttle_time_ms > 0
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("request_", "version"),
     [(apis.MetadataRequest(None), 8), (apis.MetadataRequest(None), 12), (apis.ListGroupsRequest(), 4)],

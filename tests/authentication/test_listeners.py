@@ -126,6 +126,7 @@ def test_a_user_authenticates_again_but_stays_the_same(files: Secrets, connect: 
     assert client.is_closed()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_an_unknown_user_fails_as_a_wrong_password_does(files: Secrets, connect: Connect, mechanism: str) -> None:
     answers = []

@@ -67,6 +67,7 @@ def test_an_unfinished_upgrade_is_named():
     assert versions.verdict == "warning" and "--set metadata.version=2" in features.advice
 
 
+@pytest.mark.second_tier
 def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path, monkeypatch):
     monkeypatch.setenv("LOGEION_LISTENERS__ADVERTISE", "127.0.0.1:1")
     with running_broker(tmp_path) as broker:

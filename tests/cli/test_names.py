@@ -31,6 +31,7 @@ async def look_up(unknown_answers: int, answer_s: float, timeout_s: float = 20.0
     return (await require_topic(cluster, "orders")).name
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("unknown_answers", [0, 1])
 def test_a_slow_answer_is_awaited_and_a_new_topic_is_asked_for_again(unknown_answers: int) -> None:
     assert waiting_clock.run(look_up(unknown_answers, 1.2 * NEW_TOPIC_S)) == "orders"

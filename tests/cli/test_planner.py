@@ -49,6 +49,7 @@ def held(layout: Layout) -> Counter[int]:
     return Counter(node for replicas in layout.values() for node in replicas)
 
 
+@pytest.mark.second_tier
 @given(clusters())
 def test_without_racks_the_nodes_are_level_after_the_fewest_possible_copies(cluster: tuple[Layout, Racks]) -> None:
     layout, nodes = cluster

@@ -113,6 +113,7 @@ async def _stubborn(cluster: Cluster) -> None:
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.second_tier
 def test_many_that_want_a_broker_try_it_a_few_times_and_have_it_soon(monkeypatch: pytest.MonkeyPatch) -> None:
     peers = Peers()
     monkeypatch.setattr(clusters, "Connection", peers)

@@ -311,6 +311,7 @@ def test_where_the_shim_says_at_once_what_the_other_waits_for(bootstrap: str) ->
         shim.KafkaProducer(bootstrap_servers=bootstrap, security_protocol="SASL_SSL", sasl_mechanism="GSSAPI")
 
 
+@pytest.mark.second_tier
 @pytest.mark.not_on_tansu("transactions are not tried there")
 def test_transactions_are_aborted_committed_described_and_fenced(
     kafka: ModuleType, bootstrap: str, admin: Any, topic: str

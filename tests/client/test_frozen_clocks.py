@@ -35,6 +35,7 @@ def freeze(request: pytest.FixtureRequest) -> Callable[[], AbstractContextManage
 Freeze = Callable[[], AbstractContextManager[Any]]
 
 
+@pytest.mark.second_tier
 def test_ordinary_code(logeion_broker: Broker, logeion_topic: TopicFactory, freeze: Freeze) -> None:
     topic = logeion_topic(1)
     with freeze(), logeion.connect(logeion_broker.bootstrap) as client, client.producer() as producer:
@@ -85,6 +86,7 @@ def test_asyncio(logeion_broker: Broker, logeion_topic: TopicFactory, freeze: Fr
     asyncio.run(main())
 
 
+@pytest.mark.second_tier
 def test_kafka_pythons_names(logeion_broker: Broker, logeion_topic: TopicFactory, freeze: Freeze) -> None:
     topic = logeion_topic(1)
     with freeze():

@@ -74,6 +74,7 @@ def test_a_coordinator_that_is_gone_costs_neither_the_session_nor_a_commit_nor_a
     run(work())
 
 
+@pytest.mark.second_tier
 def test_a_commit_that_gets_no_answer_does_not_hold_up_the_heartbeats() -> None:
     async def work() -> None:
         cluster = FakeCluster(a=1)

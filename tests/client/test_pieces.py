@@ -193,6 +193,7 @@ def test_a_batch_that_needs_no_wait_commits_no_later_batch():
     run(work())
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("in_batches", [False, True])
 def test_a_deferred_batch_that_is_damaged_stops_its_partition_and_no_commit_passes_it(in_batches):
     async def work():

@@ -118,6 +118,7 @@ def damaged(values: list[bytes], first: int) -> bytes:
     return bytes(batch)
 
 
+@pytest.mark.second_tier
 def test_a_damaged_batch_takes_no_other_records_with_it() -> None:
     async def work() -> None:
         cluster = FakeCluster(a=2)
@@ -139,6 +140,7 @@ def test_a_damaged_batch_takes_no_other_records_with_it() -> None:
     run(work())
 
 
+@pytest.mark.second_tier
 def test_a_position_that_is_gone_is_said_until_somebody_seeks_and_costs_no_fetches() -> None:
     async def work() -> None:
         cluster = FakeCluster(a=2)

@@ -284,6 +284,7 @@ def test_a_commit_is_not_repeated_for_the_next_topic_of_that_name(takes_ids: boo
     run(work())
 
 
+@pytest.mark.second_tier
 def test_a_commit_that_reached_the_next_topic_of_that_name_on_an_old_broker_is_taken_back() -> None:
     async def work() -> None:
         cluster = cluster_of()

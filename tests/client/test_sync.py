@@ -104,6 +104,7 @@ def test_more_than_the_buffer_holds_is_sent_and_waits_for_its_turn(bootstrap: st
         assert large.result(10).offset == 201
 
 
+@pytest.mark.second_tier
 def test_what_was_sent_leaves_before_the_interpreter_does(bootstrap: str, topic: str) -> None:
     code = (
         "import logeion, sys\n"

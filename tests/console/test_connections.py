@@ -84,6 +84,7 @@ async def test_a_stalled_connection_gives_way_but_a_request_in_work_stays(
         assert b"200" in await patient.readline()
 
 
+@pytest.mark.second_tier
 async def test_stalled_connections_end_by_themselves(tmp_path: Path, tls: bool) -> None:
     async with admin_port(tmp_path, tls, IDLE_S=0.3) as (send, state, _):
         readers = [await send(data) for data in STALLS.values()]

@@ -106,6 +106,7 @@ def test_records_with_headers_copied_from_another_topic_are_all_applied(db, cons
     applies(db, consume(), "1", "2")
 
 
+@pytest.mark.second_tier
 @on_all_at_release
 def test_a_member_that_has_lost_its_partition_applies_nothing_twice(db, consume, send, monkeypatch):
     original, frozen, awake = consumer.Member._apply_in_transaction, threading.Event(), threading.Event()

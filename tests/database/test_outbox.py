@@ -115,6 +115,7 @@ def test_of_two_relays_one_publishes_and_the_other_follows_it(db, background, lo
     assert published(logeion_broker, topic) == [f"a:{number}" for number in range(6)]
 
 
+@pytest.mark.second_tier
 @on_all_at_release
 @pytest.mark.parametrize("where", ["send", "delete_by_event_ids"])
 def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
@@ -145,6 +146,7 @@ def test_a_frozen_relay_publishes_nothing_old_when_it_wakes_up(
     assert published(logeion_broker, topic) == ["a:old"] * (1 + (where == "delete_by_event_ids")) + ["a:new", "b:last"]
 
 
+@pytest.mark.second_tier
 @on_all_at_release
 def test_a_refused_event_holds_back_only_its_key_until_it_is_taken(
     db, background, logeion_client, logeion_topic, caplog

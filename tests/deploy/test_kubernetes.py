@@ -29,6 +29,7 @@ def contents(folder: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "flags", ["--replicas 1", "--replicas 1 --secure", "--replicas 5", "--secure --registry-port 8081"]
 )

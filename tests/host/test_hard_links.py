@@ -19,6 +19,7 @@ runpy.run_module("logeion", run_name="__main__")
 """
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("nodes", ["1", "3"])
 def test_a_start_without_hard_links_is_refused(tmp_path: Path, nodes: str) -> None:
     words = ["up", "-n", nodes, "--port", "0", "--admin-port", "0", "--data", str(tmp_path)]

@@ -202,6 +202,7 @@ def test_a_process_that_ends_while_its_threads_are_listed_counts_as_gone(error: 
         assert linux.activity(os.getpid()) == ("", 0)
 
 
+@pytest.mark.second_tier
 @TWINS
 def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
     program = "import subprocess, sys; subprocess.Popen(['sleep', '60']); input(); exec('while True: pass')"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -81,6 +82,7 @@ BEYOND_THE_MARKS = [
 ]
 
 
+@pytest.mark.second_tier
 @example(BEYOND_THE_MARKS, 8, 2**20)
 @given(
     st.lists(WRITES | ENDS | COMPACTIONS, min_size=8, max_size=30),

@@ -109,6 +109,7 @@ def assert_sound(log: Log, offsets: list[int]) -> None:
     )
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("gap", [5, SPAN_MAX - 1, SPAN_MAX + 5, 5 * SPAN_MAX])
 def test_a_padded_log_is_searched_compacted_and_replicated(tmp_path: Path, gap: int) -> None:
     offsets = [gap, 2 * gap, 3 * gap]

@@ -39,6 +39,7 @@ def after_a_power_cut(config: LogConfig, *, rolled: bool, bit: int | None) -> Me
     return disk
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("rolled", [False, True])
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_a_replica_does_not_believe_a_flipped_offset_or_epoch(policy: str, rolled: bool) -> None:

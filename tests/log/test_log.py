@@ -281,6 +281,7 @@ def test_a_forced_compression_type_rebuilds_the_batch_and_keeps_its_producer(nam
     assert records_of(log)[8] == b"x" * 500
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(("name", "low", "high"), [("gzip", 1, 9), ("lz4", 1, 17), ("zstd", 1, 19)])
 def test_a_forced_compression_type_tries_as_hard_as_its_level_says(name: str, low: int, high: int) -> None:
     text = b" ".join(b"%d of %d" % (number * number, number) for number in range(20_000))
@@ -516,6 +517,7 @@ def test_a_follower_that_begins_in_the_middle_of_a_batch_takes_it_whole_and_hide
     assert records_of(follower) == {1: b"b", 2: b"c", 3: b"d"}
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("how", [None, *HOST_CRASHES])
 def test_a_crash_while_a_follower_takes_such_a_batch_brings_no_deleted_record_back(how: tuple[str, str] | None) -> None:
     """To take the batch whole, the log lowers its start for a moment. Without ``how`` only the process crashes."""
@@ -584,6 +586,7 @@ def test_a_power_cut_does_not_bring_back_the_start_and_the_watermark_of_before_a
     assert list(records_of(found)) == list(range(start, 40))
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("how", HOST_CRASHES)
 def test_a_power_cut_in_a_cut_below_the_start_leaves_no_gap(how: tuple[str, str]) -> None:
     """The old log or a part of its beginning may be there, or an empty one that begins with the cut: never an empty

@@ -1,5 +1,6 @@
 """The end of a log's records, below the markers and aborted records at the log's end."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ STEPS = st.tuples(
 )
 
 
+@pytest.mark.second_tier
 @given(st.lists(STEPS, min_size=10, max_size=50))
 def test_the_records_end_behind_the_last_one_that_is_not_aborted(steps):
     log = leader(**COMPACTED)

@@ -104,6 +104,7 @@ def test_the_indexes_of_an_earlier_release_are_not_trusted() -> None:
     assert restart(disk) == 0
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("crash", HOST_CRASHES)
 @pytest.mark.parametrize("offset", [150, 280, 300])
 def test_a_power_cut_brings_back_no_index_entry_of_truncated_records(offset: int, crash: tuple[str, str]) -> None:

@@ -49,6 +49,7 @@ def after_crashes(disk: MemoryDisk) -> Iterator[MemoryDisk]:
         yield left
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("offset", [2, 4, START, 6, 9])
 @pytest.mark.parametrize(("base", "end"), [(START, START), (3, 8)], ids=["empty", "with deleted records"])
 def test_a_crash_leaves_a_prefix_of_the_old_log_or_the_new_log(base: int, end: int, offset: int) -> None:

@@ -45,6 +45,7 @@ def test_records_that_come_back_have_their_leader_epoch() -> None:
             assert verify_log_directory(DIRECTORY, after).problems == [], (step, crash)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("has_snapshots", [True, False])
 @pytest.mark.parametrize("cause", ["age", "DeleteRecords"])
 def test_a_retry_of_a_removed_batch_is_not_stored_again(cause: str, has_snapshots: bool) -> None:

@@ -60,6 +60,7 @@ def test_a_key_that_is_deleted_after_a_cut_stays_deleted(cut, offset: int) -> No
             assert expire_tombstones(found) <= {b"old", b"new"}
 
 
+@pytest.mark.second_tier
 @CUTS
 def test_a_crash_during_a_cut_loses_no_earlier_record_and_brings_no_key_back(cut, offset: int) -> None:
     images = {}

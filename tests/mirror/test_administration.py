@@ -79,6 +79,7 @@ def as_bob(broker: Broker, protocol: str = "SASL_PLAINTEXT") -> dict[str, Any]:
     return {"bootstrap_servers": secured.addresses_of(broker)[protocol], "security_protocol": protocol, **login}
 
 
+@pytest.mark.second_tier
 def test_changes_outlive_the_controller(broker: Broker, admin: logeion.Admin, east: MirrorDefinition) -> None:
     admin.pause_mirror("east")
     admin.alter_mirror("east", source=east.source, secrets=SECRETS, bytes_per_second=1000)

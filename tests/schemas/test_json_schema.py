@@ -304,6 +304,7 @@ def test_a_damaged_schema_is_refused_or_can_be_compared() -> None:
             rules({}, document), rules(document, document)
 
 
+@pytest.mark.second_tier
 def test_alternatives_that_multiply_are_refused_by_the_limit_of_steps() -> None:
     document = {"allOf": [{"anyOf": [{"minimum": at}, {"maximum": -at}]} for at in range(40)]}
     assert not rules(document, document | {"description": "only this is new"})

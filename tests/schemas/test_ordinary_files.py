@@ -99,6 +99,7 @@ def linked(types: list[str], links: list[list[int]]) -> Any:
     return {"$ref": "#/$defs/0", "$defs": nodes}
 
 
+@pytest.mark.second_tier
 def test_a_change_is_seen_at_the_end_of_a_long_chain() -> None:
     old, new = (
         linked(["null"] * 499 + [end], [[(at + 1) % 500] for at in range(500)]) for end in ("integer", "number")

@@ -212,6 +212,7 @@ def test_a_new_leader_tells_no_position_before_its_watermark_has_reached_the_las
     stage.calm()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("has_coordinator", [False, True])
 def test_after_a_long_stop_old_offsets_stay_until_consumers_could_return(has_coordinator, monkeypatch) -> None:
     monkeypatch.setattr(index_actor, "OFFSETS_CHECK_MS", 12_000)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
@@ -56,6 +57,7 @@ def test_the_transaction_coordinator_shows_a_refused_change_only_once_it_is_writ
     stage.finish()
 
 
+@pytest.mark.second_tier
 def test_the_queue_store_refuses_requests_and_then_goes_on() -> None:
     stage = StrictStage(jobs=3, nodes=3)
     worker = stage.worker()

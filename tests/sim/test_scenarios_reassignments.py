@@ -33,6 +33,7 @@ class Deleting(Rotting):
         self.wait(is_assigned)
 
 
+@pytest.mark.second_tier
 def test_a_deleted_key_does_not_return_with_the_old_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     defaults = {**Settings(compact=True, segment_bytes=1024).topic_defaults}
     defaults |= {"delete.retention.ms": "100", "min.cleanable.dirty.ratio": "0.01"}

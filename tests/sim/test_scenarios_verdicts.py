@@ -28,6 +28,7 @@ def seconds_until_fenced(stage: Stage, node: int) -> float:
     return stage.engine.time - began
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("first", ["controller", "node"])
 def test_a_killed_node_is_fenced_at_once_whichever_process_exits_first(role: str, first: str) -> None:
@@ -40,6 +41,7 @@ def test_a_killed_node_is_fenced_at_once_whichever_process_exits_first(role: str
     stage.calm()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("role", ROLES)
 def test_a_restart_of_the_node_actor_fences_nobody_even_if_a_lane_closes_meanwhile(role: str) -> None:
     stage, node = stage_with(role)

@@ -83,6 +83,7 @@ def test_a_pause_ends_with_the_node_actor_that_has_ordered_it(cluster, run):
     assert run.actor("gateway/2")["pid"] == gateway.pid
 
 
+@pytest.mark.second_tier
 def test_a_trace_shows_requests_and_answers_but_no_record(cluster, run, send):
     topic = cluster.topic()
     for name, words in (
@@ -100,6 +101,7 @@ def test_a_trace_shows_requests_and_answers_but_no_record(cluster, run, send):
     assert run("trace controller -n 2 -m HeartbeatAnswered").count("→") == 2
 
 
+@pytest.mark.second_tier
 def test_a_delay_slows_answers_and_ends_by_itself(cluster, run, send):
     topic = cluster.topic()
     send(topic, b"first").result(30)
@@ -120,10 +122,8 @@ def test_a_disconnected_node_drops_its_clients(cluster, run):
         assert client.socket.recv(1) == b""
 
 
-@pytest.mark.parametrize(
-    ("verb", "state"),
-    [("partition", "fenced"), pytest.param("pause", "paused", marks=pytest.mark.second_tier), ("kill", "down")],
-)
+@pytest.mark.second_tier
+@pytest.mark.parametrize(("verb", "state"), [("partition", "fenced"), ("pause", "paused"), ("kill", "down")])
 def test_a_node_with_a_fault_loses_its_leaders_until_heal(cluster, run, verb, state):
     topic = cluster.topic(3)
     cluster.wait_healthy()
@@ -178,6 +178,7 @@ def test_wrong_orders_are_refused_and_nothing_is_done(cluster, run):
         assert admin.get("/api/chaos").json() == before
 
 
+@pytest.mark.second_tier
 def test_a_node_that_allows_no_faults_still_obeys_its_operator():
     with testing.cluster(1, {"chaos.enabled": "false"}) as alone:
         run = Commands(alone.bootstrap)

@@ -62,6 +62,7 @@ def lags(cluster):
     return [*(row["lag"] for row in get(cluster, "/api/groups").json()["rows"]), *map(int, samples)]
 
 
+@pytest.mark.second_tier
 def test_markers_and_aborted_records_at_the_end_are_no_lag(cluster, run):
     topic = cluster.topic()
     with logeion.connect(cluster.bootstrap) as client, client.producer(transactional_id="lag") as producer:

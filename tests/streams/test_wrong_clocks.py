@@ -31,6 +31,7 @@ def make_processor(kind: Any, *, repartition: bool = False) -> Processor:
     return processor
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", KINDS, ids=repr)
 @pytest.mark.parametrize("step_ms", [YEAR, -YEAR])
 @pytest.mark.parametrize("records_meanwhile", [0, 10])

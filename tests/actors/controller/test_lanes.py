@@ -134,6 +134,7 @@ async def test_a_request_under_way_when_the_leader_dies_is_answered(world: Quoru
     assert await ids(follower) > 0
 
 
+@pytest.mark.second_tier
 def test_without_a_majority_everybody_is_refused_in_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         monkeypatch.setattr("logeion.actors.controller.member.LEADERLESS_S", 1.0)
@@ -163,6 +164,7 @@ def test_without_a_majority_everybody_is_refused_in_time(tmp_path: Path, monkeyp
     run(test)
 
 
+@pytest.mark.second_tier
 @on_quorum()
 async def test_an_isolated_leader_steps_down_and_what_it_alone_wrote_is_gone(world: Quorum) -> None:
     old = await world.leader()
@@ -201,6 +203,7 @@ async def test_a_subscriber_of_a_restarted_follower_is_never_shown_the_past(worl
     assert follower.snapshots == 0
 
 
+@pytest.mark.second_tier
 def test_a_controller_that_starts_alone_sends_nobody_back_however_long_it_reaches_no_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -281,6 +284,7 @@ async def test_a_voter_whose_disk_is_lost_votes_again_once_it_has_everything(wor
     assert given == sorted(set(given))
 
 
+@pytest.mark.second_tier
 @on_quorum(voters=3, hosts=4)
 async def test_an_observer_follows_serves_and_relays(world: Quorum) -> None:
     await world.leader()
@@ -302,6 +306,7 @@ async def test_an_observer_follows_serves_and_relays(world: Quorum) -> None:
     assert described.leader == (await world.leader()).node
 
 
+@pytest.mark.second_tier
 @on_quorum(voters=3, hosts=4)
 async def test_a_voter_is_added_and_another_removed(world: Quorum) -> None:
     leader = await world.leader()
@@ -361,6 +366,7 @@ async def test_who_observes_finds_the_voters_of_today_when_none_of_the_configure
     await until(lambda: again.image.next_producer_id == given + 1000)
 
 
+@pytest.mark.second_tier
 @on_quorum(voters=3, hosts=4)
 async def test_a_voter_with_a_new_disk_answers_a_leader_that_it_has_never_heard_of(world: Quorum) -> None:
     first = await world.leader()

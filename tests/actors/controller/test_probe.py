@@ -16,6 +16,7 @@ from tests.harness import waiting_clock
 pytestmark = pytest.mark.plain_build
 
 
+@pytest.mark.second_tier
 def test_a_node_whose_port_refuses_is_fenced_well_before_its_session_is_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -100,6 +101,7 @@ def test_a_leader_whose_host_says_that_it_has_ended_is_not_waited_for(
     run(test)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("dying", [True, False, ConnectionResetError(), LaneError("closed before its greeting")])
 def test_a_probe_asks_again_whatever_a_dying_port_has_said(dying: bool | Exception) -> None:
     results, verdicts = iter([dying, dying]), []

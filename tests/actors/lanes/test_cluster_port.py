@@ -178,6 +178,7 @@ async def test_many_dial_at_once(host: Host) -> None:
         lane.close()
 
 
+@pytest.mark.second_tier
 def test_an_actor_that_is_not_there_is_said_so(tmp_path: Path) -> None:
     async def body(host: Host) -> None:
         with pytest.raises(LaneError, match="no partition-abc-0 here: it does not run"):

@@ -57,6 +57,7 @@ def with_peer(tmp_path: Path, answers: tuple[type[Message], ...], body: Body) ->
 SUSPECT = Suspect(actor="partition/orders-0", incarnation=7)
 
 
+@pytest.mark.second_tier
 def test_a_request_that_is_not_answered_at_once_is_told_to_node_again_and_again(tmp_path: Path) -> None:
     async def body(suspicion: Suspicion, lane: Lane, told: list[Message], heard: list[AnyMessage]) -> None:
         replies: list[AnyMessage | LaneError] = []

@@ -268,6 +268,7 @@ async def test_batches_that_arrive_damaged_are_fetched_again(world: World) -> No
     await world.agreed(2)
 
 
+@pytest.mark.second_tier
 @running
 async def test_a_full_disk_holds_a_follower_up_and_a_broken_one_ends_it(world: World) -> None:
     world.settings = IMPATIENT

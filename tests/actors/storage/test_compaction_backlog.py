@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from unittest.mock import Mock, patch
 
+import pytest
+
 from logeion.actors.messages import DescribeLogs
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.runtime.loop.pacer import Line
@@ -43,6 +45,7 @@ def test_only_lasting_growth_gives_a_warning() -> None:
     assert found == [False] * 5 + [True, True, False]
 
 
+@pytest.mark.second_tier
 @running
 async def test_a_log_that_doubles_while_another_is_compacted_is_named_until_it_has_caught_up(tmp_path: Path) -> None:
     async with serving(tmp_path, **UNSYNCED) as (leader, lane, ended):
