@@ -120,7 +120,8 @@ class LogFetched(Message, frozen=True, kw_only=True):
     ``diverging_epoch`` >= 0: the two logs diverge at or before (``diverging_epoch``, ``diverging_end``). The follower
     truncates and ignores the rest of this answer. ``code`` 1 (OFFSET_OUT_OF_RANGE): the follower's end is not in
     ``log_start``..``end``. ``code`` 109 (OFFSET_MOVED_TO_TIERED_STORAGE): it is below the leader's ``local_start``.
-    ``remote_end`` is how far a tiered log is uploaded, or -1.
+    ``remote_end`` is how far a tiered log is uploaded, or -1. ``gap_epochs`` (epoch, start offset) and
+    ``expired_producers`` say what compaction has removed from these batches (L18). A node of 0.4.0 ignores both.
     """
 
     epoch: int
@@ -132,6 +133,8 @@ class LogFetched(Message, frozen=True, kw_only=True):
     code: int = 0
     local_start: int = -1
     remote_end: int = -1
+    gap_epochs: tuple[tuple[int, int], ...] = ()
+    expired_producers: tuple[int, ...] = ()
 
 
 class Persisted(Message, frozen=True, kw_only=True):

@@ -4,12 +4,15 @@ A fetch usually begins where the last answer ended, so that position is remember
 new follower or in a compacted segment. A thread first reads bytes that are not in the page cache.
 
 The batches for a follower that is new or lags are checked first. The follower could not see all kinds of damage.
+The same walk finds what compaction has removed and the follower must know (docs/internals/replication.md, L18).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final, final
+
+from msgspec.structs import replace
 
 from logeion.log.checks.survey import find_damage_in_range
 from logeion.log.disk.segment import Segment
@@ -18,6 +21,7 @@ from logeion.log.disk.walk import Walk
 from logeion.log.formats import index as indexes
 from logeion.log.formats.names import INDEX, LOG
 from logeion.log.log import Log
+from logeion.log.reading.gap_notes import GapNotes
 from logeion.wire.buffers import FileRange
 from logeion.wire.errors import StorageError
 
@@ -49,14 +53,17 @@ class Feeder:
     def __init__(self, log: Log, system: System, on_error: Callable[[Lane, StorageError], object]) -> None:
         self._on_error = on_error
         self._log = log
+        # After a power cut the high watermark may lie below compacted records, but this offset does not.
+        self._inherited_end = log.end_offset
         self._loop = system.loop
+        self._now_ms = system.now_ms
         self._cold = ColdReads(system)
         # Where the next fetch of a lane will begin, if the follower takes all of the last answer.
         self._places: dict[Lane, _Place] = {}
 
     def send_batches_to_follower(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
         """Tell ``message`` with batches from ``offset`` on. Raises ``StorageError``."""
-        old = lane not in self._places or offset < self._log.high_watermark
+        old = lane not in self._places or offset < self._log.high_watermark or offset < self._inherited_end
         segment, position = self._locate_offset(lane, offset)
         size = self._bytes_to_send(segment, position, max_bytes)
         if position + size == segment.size and segment is self._log.active_segment:
@@ -80,30 +87,35 @@ class Feeder:
         part, close = self._open_range(segment, position, size)
 
         def verify_and_send() -> None:
+            answer = message
             try:
                 if check_from is not None:
-                    self._verify_range(
-                        segment,
-                        Walk(files, part.fd, position, position + size, next_offset=0, check_from=0),
-                        check_from,
-                    )
+                    walk = Walk(files, part.fd, position, position + size, next_offset=0, check_from=0)
+                    answer = self._add_gap_notes(message, self._verify_range(segment, walk, check_from))
             except StorageError as error:
                 close()
                 self._on_error(lane, error)
             else:
-                lane.tell(message, [part], close)
+                lane.tell(answer, [part], close)
 
         if self._cold.ensure_cached([part], verify_and_send):
             verify_and_send()
 
-    def _verify_range(self, segment: Segment, walk: Walk, offset: int) -> None:
-        log, path = self._log, self._log.store.file_path(segment.name + LOG)
+    def _verify_range(self, segment: Segment, walk: Walk, offset: int) -> GapNotes:
+        log, path, notes = self._log, self._log.store.file_path(segment.name + LOG), GapNotes(self._log, offset)
         try:
-            what = find_damage_in_range(log.store, walk, offset, log.leader_epoch_cache, compact=log.config.compact)
+            what = find_damage_in_range(
+                log.store, walk, offset, log.leader_epoch_cache, notes.add_batch, compact=log.config.compact
+            )
         except OSError as error:
             raise wrap_os_error(error, "read", path) from error
         if what:
             raise DamageError(f"{path} is damaged {what}", path)
+        return notes
+
+    def _add_gap_notes(self, message: LogFetched, notes: GapNotes) -> LogFetched:
+        expired = notes.list_expired_producers(self._now_ms())
+        return replace(message, gap_epochs=tuple(notes.epochs.entries), expired_producers=tuple(expired))
 
     def forget_lane(self, lane: Lane) -> None:
         """This lane is closed."""

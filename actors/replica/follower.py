@@ -123,6 +123,8 @@ class FollowerService:
         self._room_alarm: Alarm = Alarm(loop, self._check_disk_space)
         self._internal = internal
         self._closed = self._disk_full = False
+        # The leader's answer and its batches, while the machine decides about them.
+        self._answer: LogFetched | None = None
         self._payload: bytes | memoryview = b""
         self._appends = self._bytes = 0
         # The leader's log start, while the trim to it waits; else -1.
@@ -257,9 +259,9 @@ class FollowerService:
     def _on_leader_message(self, dial: int, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         now = self._time()
         if isinstance(message, LogFetched):
-            self._payload = frame.data
+            self._answer, self._payload = message, frame.data
             self._run_effects(self.machine.on_fetch_response(dial, message, len(frame.data), now))
-            self._payload = b""
+            self._answer, self._payload = None, b""
             self._announce_remote_end(message.remote_end)
         elif isinstance(message, Watermark):
             self._announce_remote_end(message.remote_end)
@@ -378,22 +380,32 @@ class FollowerService:
         if (room.free_bytes_for_coordinators if self._internal else room.free_bytes_for_followers) <= 0:
             self._on_disk_full(room.format_disk_full_error())
             return
-        before, epoch = self.log.end_offset, self.log.leader_epoch
+        before, epoch, answer = self.log.end_offset, self.log.leader_epoch, self._answer
+        assert answer is not None
         try:
-            self.log.append_fetched(self._payload, now_ms=self._now_ms(), may_sync=False)
+            self._append_to_log(answer, self._payload, self._now_ms(), False)
         except SyncNeededError:
-            self._append_in_disk_job(before, epoch)
+            self._append_in_disk_job(answer, before, epoch)
         except (CorruptMessageError, WireError, StorageError) as error:
             self._on_append_failed(before, error)
         else:
             self._on_appended(before, epoch, len(self._payload))
 
-    def _append_in_disk_job(self, before: int, epoch: int) -> None:
+    def _append_to_log(self, answer: LogFetched, payload: bytes | memoryview, now_ms: int, may_sync: bool) -> None:
+        self.log.append_fetched(
+            payload,
+            now_ms=now_ms,
+            may_sync=may_sync,
+            gap_epochs=answer.gap_epochs,
+            expired_producers=answer.expired_producers,
+        )
+
+    def _append_in_disk_job(self, answer: LogFetched, before: int, epoch: int) -> None:
         size = len(self._payload)
         if self.upkeep.jobs.is_queue_crowded:
             size = max(WAITING_BYTES, next(iter(iter_headers(self._payload)))[1].size)
         payload = bytes(self._payload[:size])
-        work = partial(self.log.append_fetched, payload, now_ms=self._now_ms())
+        work = partial(self._append_to_log, answer, payload, self._now_ms(), True)
         self._apply_response_in_job(work, partial(self._on_append_job_done, before, epoch, len(payload)))
 
     def _apply_response_in_job(

@@ -7,7 +7,7 @@ parts. No part knows ``Log``. The searches (``lookup``, ``records_end``) and ``c
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -325,12 +325,21 @@ class Log:
             return [refusal] * len(batches)
         return self._appender.append_produced(batches, self.config, now_ms, inspected=inspected)
 
-    def append_fetched(self, view: Data, *, now_ms: int, may_sync: bool = True) -> int:
+    def append_fetched(
+        self,
+        view: Data,
+        *,
+        now_ms: int,
+        may_sync: bool = True,
+        gap_epochs: Sequence[tuple[int, int]] = (),
+        expired_producers: Sequence[int] = (),
+    ) -> int:
         """Append whole batches as the leader sent them: offsets, epochs and CRCs stay. Returns the log's new end.
 
         An incomplete batch at the end of ``view`` is ignored. Raises ``CorruptMessageError`` (nothing is appended) for
         a wrong CRC or an offset that does not follow, ``StorageError``. Unless it ``may_sync``, it raises
         ``SyncNeededError`` for the rare batches that need a sync first, such as those of a new leader epoch.
+        ``gap_epochs`` and ``expired_producers`` are the leader's ``GapNotes``.
         """
         self.lock.ensure_log_open()
         self._now_ms = now_ms
@@ -342,7 +351,9 @@ class Log:
             if not may_sync:
                 raise SyncNeededError
             self.clear_and_start_at(headers[0][1].base_offset)
-        self._appender.append_fetched(whole, headers, latest, self.config, now_ms, may_sync)
+        self._appender.append_fetched(whole, headers, latest, self.config, now_ms, may_sync, gap_epochs)
+        if expired_producers:
+            self.producer_state.forget_expired_producers(expired_producers)
         if start > self.start_offset:
             # The records of that batch before the log start stay deleted.
             self.watermark.advance(start)

@@ -11,9 +11,21 @@ from logeion.log.checks.verify import verify_log_directory
 from logeion.log.cleaner.compaction import compaction
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
+from logeion.wire.batch import read_header
 from logeion.wire.errors import StorageError
+from logeion.wire.records import Record, build_batch
 from tests.log.disk import MemoryDisk
-from tests.log.world import NOW, append, batches_of, compact, find_offset, open_log, records_of, settle
+from tests.log.world import (
+    NOW,
+    append,
+    batches_of,
+    compact,
+    compact_as_0_4_0,
+    find_offset,
+    open_log,
+    records_of,
+    settle,
+)
 
 HOUR = 3_600_000
 
@@ -60,7 +72,7 @@ def test_a_batch_with_some_records_kept_keeps_its_offsets_and_sequences() -> Non
     assert records_of(log) == {2: b"c", 3: b"d"}
 
 
-def test_a_producers_last_batch_stays_without_records_so_that_its_sequence_is_known() -> None:
+def test_a_producers_last_batches_stay_without_records_so_that_its_sequences_are_known() -> None:
     disk = MemoryDisk()
     log = _log(disk)
     append(log, b"a", key=b"x", producer=(7, 1, 0))
@@ -69,7 +81,7 @@ def test_a_producers_last_batch_stays_without_records_so_that_its_sequence_is_kn
     settle(log)
     compact(log, NOW)
     assert records_of(log) == {2: b"c"}
-    assert [(header.base_offset, header.count) for header, _data in batches_of(log)] == [(1, 0), (2, 1)]
+    assert [(header.base_offset, header.count) for header, _data in batches_of(log)] == [(0, 0), (1, 0), (2, 1)]
     for name in [name for name in disk.names if name.endswith(".snapshot")]:
         disk.unlink(name)
     log.close(clean=False)
@@ -95,6 +107,16 @@ def test_tombstones_are_kept_until_their_horizon_has_passed() -> None:
     settle(log)
     compact(log, NOW + HOUR + 1)
     assert records_of(log) == {2: b"b", 3: b"c", 4: b"d"}
+
+
+def test_a_tombstone_far_into_a_large_batch_gets_a_horizon() -> None:
+    log = _log(segment_bytes=100_000, delete_retention_ms=HOUR)
+    records = [Record(number, NOW, b"%d" % number, b"v" if number < 599 else None) for number in range(600)]
+    data = build_batch(records)
+    log.append(data, read_header(data), epoch=0, now_ms=NOW)
+    settle(log)
+    compact(log, NOW)
+    assert batches_of(log)[0][0].delete_horizon_ms == NOW + HOUR
 
 
 def test_tombstones_outlast_their_horizon_while_a_replica_is_out_of_sync() -> None:
@@ -241,6 +263,7 @@ def test_a_start_removes_the_snapshots_that_a_compaction_has_left(monkeypatch: p
     assert len(again.producer_states) == 21
 
 
+@pytest.mark.plain_build
 def test_verify_accepts_an_epoch_whose_first_batch_is_compacted_away(tmp_path: Path) -> None:
     log = open_log(None, tmp_path / "t-0", compact=True)
     log.become_leader(6)
@@ -249,7 +272,7 @@ def test_verify_accepts_an_epoch_whose_first_batch_is_compacted_away(tmp_path: P
     for value in (b"goes", b"stays"):
         append(log, value, key=b"b")
     settle(log)
-    compact(log, NOW)
-    assert sorted(records_of(log)) == [0, 2]
+    compact_as_0_4_0(log)
+    assert [header.base_offset for header, _data in batches_of(log)] == [0, 2]
     log.close()
     assert verify_log_directory(tmp_path / "t-0").problems == []

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 from logeion.log.cleaner.compaction import compaction
+from logeion.log.cleaner.needed_batches import NeededBatches
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import AppendInfo, Log
 from logeion.log.reading.lookup import Found, find_offset_by_timestamp
-from logeion.log.steps import finish
+from logeion.log.steps import Steps, finish
 from logeion.wire.batch import BatchHeader, check_produced, read_header, verify_crc
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record, build_batch, decode_batch_records
@@ -62,6 +64,18 @@ def compact(log: Log, now_ms: int) -> int:
     before = log.size
     finish(compaction(log, now_ms))
     return before - log.size
+
+
+def compact_as_0_4_0(log: Log) -> None:
+    """Of the batches without records, that release kept only a known producer's last one. Needs ``plain_build``."""
+
+    def is_last(needed: NeededBatches, header: BatchHeader) -> Steps[bool]:
+        yield None
+        state = log.producer_states.get(header.producer_id)
+        return state is not None and header.last_offset in [batch.last_offset for batch in state.batches[-1:]]
+
+    with mock.patch.multiple(NeededBatches, begins_epoch=lambda needed, header: False, is_needed_for_producer=is_last):
+        compact(log, NOW)
 
 
 def find_offset(log: Log, timestamp: int) -> Found | None:

@@ -9,6 +9,7 @@ everything acknowledged readable.
     python -m tests.sim.cluster_world --seeds 1000 --start 15 --step 16      (those in which clients talk to gateways)
     python -m tests.sim.cluster_world --seeds 1000 --start 11 --step 16                 (those with consumer groups)
     python -m tests.sim.cluster_world --seeds 1000 --start 52 --step 64           (those in which processes lack CPU)
+    python -m tests.sim.cluster_world --seeds 1000 --start 18 --step 32      (those that copy a compacted log anew)
 """
 
 from __future__ import annotations
@@ -37,17 +38,19 @@ from logeion.actors.gateway.records import sources
 from logeion.actors.kinds import BY_NODE
 from logeion.actors.partition import publisher
 from logeion.log.disk import journal
+from logeion.log.log import Log
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
-from tests.sim.faults import hangs, starvation, unclean
+from tests.sim.faults import compacted, hangs, starvation, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world import power_judge
 from tests.sim.world.cluster_judge import Key, Truth
+from tests.sim.world.compacted_judge import CompactedJudge
 from tests.sim.world.configs import differing_files
 from tests.sim.world.engine import Violated
 from tests.sim.world.network import Port
-from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.replicas import LogProcess, PartitionProcess, ReplicaProcess
 from tests.sim.world.storage import BUSY_S, constants_of, with_shared_writes, with_storage
 from tests.sim.world.world import Settings
 
@@ -73,6 +76,8 @@ QUIET_S = 4.0
 GATEWAYS = 16
 # One seed in ``GROUPS`` has consumer groups.
 GROUPS = 16
+# In one seed of ``COMPACTED``, a compacted log is copied anew while another replica is away.
+COMPACTED = 32
 # In one seed of ``BAD_DISK``, a disk comes back damaged or rolled back.
 BAD_DISK = 8
 # In one seed of ``HANGS``, a host, a disk or a process hangs for long.
@@ -107,6 +112,8 @@ def _cluster_of(seed: int) -> Settings:
         return hangs.drawn(chance)
     if seed % STARVES == 52:
         return starvation.drawn(chance)
+    if seed % COMPACTED == 18:
+        return compacted.drawn(chance)
     if seed % SEESAW == 5:
         return Settings(
             voters=1,
@@ -227,6 +234,8 @@ class ClusterWorld(PopulatedWorld):
         if self.settings.gateways and not self.settings.groups:
             # A host that is cut off is replaced after a session only; what it tells its clients then is what matters.
             self.faulty_s += 1.0
+        if self.settings.compaction:
+            self.faulty_s, self.pace = compacted.OVER_S, 0.25
         if self.settings.bad_disk:
             self.faulty_s, self.pace = chance.choice((5.0, 9.0)), 0.25
         if self.settings.stranded:
@@ -285,6 +294,12 @@ class ClusterWorld(PopulatedWorld):
                 if not self.settings.busy_workers:
                     self.add_consumer(key)
                 continue
+            if self.settings.compaction:
+                self.add_producer(key, pace=0.1, until=until)
+                self.add_producer(key, pace=0.1, until=chance.uniform(self.engine.time, until))
+                self.add_careless(key, pace=0.05, until=until)
+                self.add_consumer(key)
+                continue
             if self.settings.seesaw or self.settings.hunted:
                 for _ in range(3 if self.settings.seesaw else 1):
                     self.add_producer(key, pace=0.02, until=until)
@@ -298,6 +313,8 @@ class ClusterWorld(PopulatedWorld):
         if self.settings.busy_workers:
             self.run(self.engine.time + WARM_UP_S)
         faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
+        if self.settings.compaction:
+            faults = compacted.Copies
         self.faults = faults(self, until, self.pace)
         self.faults.ambushes.tries_reads = self._tries_reads
         self.faults.begin()
@@ -387,10 +404,23 @@ class ClusterWorld(PopulatedWorld):
             if node != newest.leader
         )
 
+    def logs_of(self, truth: Truth) -> dict[int, Log]:
+        """The open logs of this partition's replicas, by node."""
+        assert truth.newest is not None
+        return {
+            node: process.log
+            for node in truth.newest.replicas
+            for process in self.hosts[node].processes.values()
+            if isinstance(process, LogProcess) and process.key == truth.key and process.log is not None
+        }
+
     def check_equal(self, truths: Sequence[Truth] = ()) -> None:
         """All replicas of these partitions, or of all, hold the same bytes, and those are the truth."""
         for truth in truths or self.judge.truths.values():
             assert truth.newest is not None
+            if isinstance(self.judge, CompactedJudge):
+                self.judge.check_replicas(truth, self.logs_of(truth))
+                continue
             for node in truth.newest.replicas:
                 replica = self.judge.replica(node, truth)
                 view = replica.here

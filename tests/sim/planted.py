@@ -21,6 +21,7 @@ from tests.sim import cluster_world, group_world, queue_world, raft_world, tieri
 from tests.sim import test_bad_copies as copies
 from tests.sim import test_group_world as group
 from tests.sim import test_groups_on_cluster as members
+from tests.sim import test_scenarios_compaction as compacted
 from tests.sim import test_scenarios_disks as disks
 from tests.sim import test_scenarios_gateways as gateways
 from tests.sim import test_scenarios_hangs as silent
@@ -63,6 +64,7 @@ HUNTED = partial(live, first=9, step=cluster_world.HUNTED)
 GROUPS = partial(live, first=11, step=cluster_world.GROUPS)
 HANGS = partial(live, first=12, step=cluster_world.HANGS)
 GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
+COMPACTED = partial(live, first=18, step=cluster_world.COMPACTED)
 STARVES = partial(live, first=52, step=cluster_world.STARVES)
 
 
@@ -120,6 +122,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     isr.test_a_duplicate_is_not_acknowledged_before_the_original_is_committed: [
         Plant(cluster.duplicate_early, "I2: an ack"),
+    ],
+    compacted.test_a_returning_leader_loses_its_uncommitted_value_at_a_leader_that_was_copied_after_a_compaction: [
+        Plant(cluster.epochs_from_batches, "I1: .* below its watermark", COMPACTED),
     ],
     logs.test_a_batch_that_was_truncated_is_no_duplicate_when_it_comes_again: [
         Plant(cluster.producers_kept, "I2: an ack"),

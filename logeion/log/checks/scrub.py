@@ -44,7 +44,7 @@ class _Index:
 class Scrub:
     """Only another replica can fill ``holes``. The ``stale`` files can be written again from the log.
 
-    ``epochs`` are the leader epochs as the batches have them.
+    ``epochs`` are the leader epochs as the batches have them, and in gaps as their file has them.
     """
 
     def __init__(self, survey: Survey, *, replicated: bool) -> None:
@@ -56,6 +56,7 @@ class Scrub:
             self.epochs = EpochCache(survey.tier.epochs)
         self.bytes: int = 0
         self._replicated = replicated
+        self._batches_end = 0
         self._aborts = AbortsCheck()
 
     @property
@@ -126,7 +127,10 @@ class Scrub:
 
     def _track_epoch_and_aborts(self, base: int, position: int, header: BatchHeader) -> None:
         if header.leader_epoch > self.epochs.latest_epoch:
+            if (saved := self.survey.epochs) is not None:
+                self.epochs.record_epochs_in_gap(saved, self._batches_end, header.base_offset, header.leader_epoch)
             self.epochs.record_epoch_start(header.leader_epoch, header.base_offset)
+        self._batches_end = header.next_offset
         if header.is_transactional:
             ends = header.is_control and header.has_producer_id
             self._aborts.track_batch(

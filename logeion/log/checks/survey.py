@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import re
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
@@ -392,7 +392,9 @@ def has_corrupt_batch_length(store: Store, config: LogConfig, base: int, walk: W
     return True
 
 
-def find_damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCache, *, compact: bool) -> str:
+def find_damage_in_range(
+    store: Store, walk: Walk, offset: int, epochs: EpochCache, on_batch: Callable[[BatchHeader], None], *, compact: bool
+) -> str:
     """What is wrong with the batches that a leader is about to send from ``offset`` on. Raises ``OSError`` too."""
     gaps_end = 0
     for position, header in walk:
@@ -402,4 +404,5 @@ def find_damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCac
         if epochs.epoch_at(first) not in (header.leader_epoch, UNKNOWN):
             return f"at byte {position}: offset {first} was not written in leader epoch {header.leader_epoch}"
         offset = header.next_offset
+        on_batch(header)
     return walk.fault and f"at byte {walk.position}: {walk.fault}"

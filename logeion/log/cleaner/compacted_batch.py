@@ -114,6 +114,19 @@ def build_empty_batch(header: BatchHeader) -> bytes:
     return _repack_batch(header, header.attributes & ~(CODEC_MASK | DELETE_HORIZON), -1, header.max_timestamp, 0, b"")
 
 
+def build_epoch_batch(header: BatchHeader) -> bytes:
+    """The batch without records and without its producer. It only tells where its leader epoch begins."""
+    return new_batch(
+        b"",
+        base_offset=header.base_offset,
+        leader_epoch=header.leader_epoch,
+        last_offset_delta=header.last_offset_delta,
+        base_timestamp=-1,
+        max_timestamp=header.max_timestamp,
+        count=0,
+    )
+
+
 def _repack_batch(header: BatchHeader, attributes: int, base: int, newest: int, count: int, body: Bytes) -> bytes:
     """``dataclasses.replace`` would cost more than all other work on a small batch."""
     return new_batch(

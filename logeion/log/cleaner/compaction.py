@@ -1,9 +1,9 @@
 """Log compaction: it keeps the last record of each key (KIP-58).
 
-It also keeps tombstones for a while (KIP-534), and each producer's last sequence. Only closed segments that are synced
-and wholly below the last stable offset are compacted. The result has no aborted record, and so needs no index of
-aborted transactions. It is written beside the old segments and swapped in so that a crash at any point
-leaves either the old segments or the new one:
+It also keeps tombstones for a while (KIP-534), and the batches that tell leader epochs and producers' sequences
+(``needed_batches``). Only closed segments that are synced and wholly below the last stable offset are compacted. The
+result has no aborted record, and so needs no index of aborted transactions. It is written beside the old segments and
+swapped in so that a crash at any point leaves either the old segments or the new one:
 
 1. The new log is written as ``.log.cleaned`` and synced. Its indexes are written as ``.swap`` files. Then the log is
    renamed to ``.log.swap``: from this rename on the new segment counts.
@@ -29,6 +29,7 @@ from ..formats import index as indexes
 from ..log import Log
 from ..steps import Steps, Syncs
 from .compacted_transactions import CompactedTransactions
+from .needed_batches import NeededBatches
 from .offset_map import KEY_BYTES, OffsetMap
 from .passes import Cleaner, build_offset_map
 
@@ -95,8 +96,9 @@ def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: in
             yield Syncs()
             gaps.allow_gaps_below(log.store, stop, log.end_offset)
             yield None
+            needed = NeededBatches(log, stop)
             for group in _group_segments_by_size(log, segments):
-                cleaner = Cleaner(log, group, latest, transactions, now_ms, stop)
+                cleaner = Cleaner(log, group, latest, transactions, needed, now_ms, stop)
                 try:
                     yield from cleaner.run()
                     yield Syncs()

@@ -22,8 +22,15 @@ from ..log import Log
 from ..reading.lookup import check_batch_crc
 from ..restart.snapshots import drop_orphaned_snapshots
 from ..steps import Steps, Syncs, T
-from .compacted_batch import add_keys_to_offset_map, build_empty_batch, drop_outdated_records, rebuild_batch
+from .compacted_batch import (
+    add_keys_to_offset_map,
+    build_empty_batch,
+    build_epoch_batch,
+    drop_outdated_records,
+    rebuild_batch,
+)
 from .compacted_transactions import CompactedTransactions
+from .needed_batches import NeededBatches
 from .offset_map import SPAN_MAX, OffsetMap
 
 # Output is written in pieces of about this size.
@@ -99,6 +106,7 @@ class Cleaner:
         group: list[Segment],
         latest: OffsetMap,
         transactions: CompactedTransactions,
+        needed: NeededBatches,
         now_ms: int,
         stop: int,
     ) -> None:
@@ -118,6 +126,7 @@ class Cleaner:
         self._waiting = 0
         self._changed = len(group) > 1 or group[0].abort_count is not None
         self._transactions = transactions
+        self._needed = needed
         self._last_dropped_marker = -1
 
     def run(self) -> Steps[None]:
@@ -149,11 +158,18 @@ class Cleaner:
             elif header.count and header.base_offset < self._latest.end:
                 # A batch behind the map stays as it is: its tombstones must not expire before they have had effect.
                 kept = (yield from self._drop_superseded_records(batch, header)) or batch
-            if kept and not read_header(kept).count and not self._is_producers_last_batch(header):
-                kept = None
+            if kept and not read_header(kept).count:
+                is_needed = False
+                if header.producer_id >= 0:
+                    is_needed = yield from self._needed.is_needed_for_producer(header)
+                kept = kept if is_needed else None
+            if kept and header.producer_id >= 0:
+                self._needed.on_batch_kept(header)
         if kept is None and header.next_offset == self._stop:
             # Only the round's last batch may tell a reader or a new replica where the log ends (KAFKA-17076).
             kept = build_empty_batch(header)
+        if self._needed.begins_epoch(header) and kept is None:
+            kept = build_epoch_batch(header)
         self._changed |= kept != batch
         return kept
 
@@ -191,16 +207,6 @@ class Cleaner:
         """Whether the batch's tombstones or marker may go. A replica that missed a tombstone would keep the key."""
         horizon = header.delete_horizon_ms
         return horizon is not None and self._now_ms > horizon and not self._log.replica_is_behind
-
-    def _is_producers_last_batch(self, header: BatchHeader) -> bool:
-        """Whether this is the producer's last batch.
-
-        The producer's next batch is checked against its sequence, also after a start without a snapshot.
-        """
-        if header.producer_id < 0:
-            return False
-        state = self._log.producer_states.get(header.producer_id)
-        return state is not None and bool(state.recent) and state.batches[-1].last_offset == header.last_offset
 
     def _append_batch(self, batch: bytes) -> None:
         header = read_header(batch)

@@ -5,7 +5,7 @@ Pure: the log reads and writes the file.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from itertools import pairwise
 from operator import itemgetter
 from typing import Final
@@ -45,6 +45,25 @@ class EpochCache:
             self.entries.pop()
         self.entries.append((epoch, start))
         return True
+
+    def record_epochs_in_gap(self, known: EpochCache, begin: int, end: int, next_epoch: int) -> bool:
+        """Take from ``known`` the epochs that begin in a gap; returns whether anything changed.
+
+        The log has no batch from ``begin`` up to ``end``, and the batch at ``end`` has ``next_epoch``.
+        """
+        changed = False
+        for epoch, start in known.entries_between(begin, end):
+            if self.latest_epoch < epoch <= next_epoch:
+                changed |= self.record_epoch_start(epoch, start)
+        return changed
+
+    def entries_between(self, begin: int, end: int) -> list[tuple[int, int]]:
+        """The epochs of the offsets from ``begin`` up to ``end``. None of them begins before ``begin``."""
+        if begin >= end:
+            return []
+        first = max(bisect_right(self.entries, begin, key=itemgetter(1)) - 1, 0)
+        stop = bisect_left(self.entries, end, key=itemgetter(1))
+        return [(epoch, max(start, begin)) for epoch, start in self.entries[first:stop]]
 
     def end_offset_for(self, epoch: int, log_end: int) -> tuple[int, int]:
         """The largest epoch not above ``epoch`` and the offset after its last record; (-1, -1) when unknown."""

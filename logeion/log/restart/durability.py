@@ -218,12 +218,12 @@ class Durability:
 
     @property
     def must_sync_epoch_file(self) -> bool:
-        """Whether ``write_epochs`` waits for the device."""
-        return self.recovery_point > 0
+        """Whether ``write_epochs`` waits for the device. The batches of a log with gaps may not tell all epochs."""
+        return self.recovery_point > 0 or self._store.files.exists(self._store.file_path(names.GAPS_END))
 
     def write_epochs(self, data: bytes) -> None:
-        """Write the leader epochs. A start can do without them as long as the recovery point is 0. Until then they are
-        written without a sync, so that many logs can be created and led at once. Raises ``StorageError``."""
+        """Write the leader epochs. A start can do without them while the recovery point is 0 and the log has no gap.
+        Until then they are not synced, so that many logs can be created and led at once. Raises ``StorageError``."""
         store, durable = self._store, self.must_sync_epoch_file
         if not durable:
             self._loose.add(names.EPOCHS)

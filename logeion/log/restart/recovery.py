@@ -124,7 +124,9 @@ class Recovery:
         self._boot_id = boot_id
         self._now_ms = now_ms
         self._replicated = replicated
-        self._epochs_seen: list[tuple[int, int]] = []
+        # For the first batch of each epoch: the epoch, the batch's offset, and the end of the batch before it.
+        self._epochs_seen: list[tuple[int, int, int]] = []
+        self._seen_end = 0
         self._saw_marker = False
 
     def run(self, listed: list[Entry], tier: TierState | None, *, tiered: bool, sync_failed: bool) -> Recovered:
@@ -405,7 +407,8 @@ class Recovery:
     def _track_epoch_and_marker(self, header: BatchHeader) -> None:
         self._saw_marker |= header.is_control
         if not self._epochs_seen or self._epochs_seen[-1][0] != header.leader_epoch:
-            self._epochs_seen.append((header.leader_epoch, header.base_offset))
+            self._epochs_seen.append((header.leader_epoch, header.base_offset, self._seen_end))
+        self._seen_end = header.next_offset
 
     def _check_suspect_segments(self, segments: SortedDict[int, Segment], stop: _Stop, *, rolled: bool) -> int:
         """Check every suspect CRC, after a host crash or a failed sync; returns the end of the intact log.
@@ -530,16 +533,18 @@ class Recovery:
             cache, known = EpochCache(), False
         if suspect_from is not None and self._epochs_seen:
             # If the file lacks an epoch that began below the recovery point, the check may not have seen its start.
-            epoch, start = self._epochs_seen[0]
+            epoch, start, _ = self._epochs_seen[0]
             known &= start >= suspect_from or epoch <= cache.latest_epoch
         if not known and segments.peekitem(-1)[1].size + len(segments) > 1:
             for segment in segments.values():
                 for _position, header in segment.walk_batches(0):
                     if header.leader_epoch > cache.latest_epoch:
                         cache.record_epoch_start(header.leader_epoch, header.base_offset)
-        cache.truncate_end(next_offset if suspect_from is None else min(suspect_from, next_offset))
-        for epoch, start in self._epochs_seen:
+        saved, trusted = EpochCache(cache.entries), next_offset if suspect_from is None else suspect_from
+        cache.truncate_end(min(trusted, next_offset))
+        for epoch, start, gap_from in self._epochs_seen:
             if epoch > cache.latest_epoch and start < next_offset:
+                cache.record_epochs_in_gap(saved, max(gap_from, trusted), start, epoch)
                 cache.record_epoch_start(epoch, start)
         return cache
 

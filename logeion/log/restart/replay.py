@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import NamedTuple
 
 from sortedcontainers import SortedDict
 
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader
-from logeion.wire.errors import MalformedError
+from logeion.wire.errors import MalformedError, StorageError
 
 from ..disk.segment import Segment
 from ..disk.segments import Segments
@@ -72,6 +72,14 @@ class ProducerStateManager:
             self.snapshots.queue_snapshot(offset, self.producers.encode_snapshot_chunks())
         else:
             self.snapshots.write(offset, self.producers.encode_snapshot(), self._segments.by_base)
+
+    def forget_expired_producers(self, producer_ids: Iterable[int]) -> None:
+        """Forget these producers. A snapshot keeps the next start from reading them from their batches again."""
+        if self.producers.forget_producers(producer_ids):
+            try:
+                self.write_snapshot(self._segments.end)
+            except StorageError as error:
+                self._segments.store.record_warning(str(error))
 
     def prepare_recovery_point(self, before: int, offset: int) -> PointPlan:
         """Prepare the recovery point's rise from ``before`` to ``offset``, without a sync. Raises ``StorageError``."""

@@ -7,6 +7,7 @@ the log as it was.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final, final
@@ -23,6 +24,7 @@ from ..disk.files import Data
 from ..disk.segment import Placed
 from ..disk.segments import Segments
 from ..disk.store import SyncNeededError
+from ..formats.epochs import EpochCache
 from ..formats.index import MAX_RELATIVE, OFFSET_ENTRY
 from ..formats.producer import Producer
 from ..formats.txn_index import Ended
@@ -199,6 +201,7 @@ class Appender:
         config: LogConfig,
         now_ms: int,
         may_sync: bool,
+        gap_epochs: Sequence[tuple[int, int]],
     ) -> None:
         """See ``Log.append_fetched`` and docs/internals/replication.md, F2. ``latest`` is the log's last epoch."""
         segments, producers, state = self._segments, self._producer_state.producers, self._state
@@ -223,10 +226,11 @@ class Appender:
         if gaps_end:
             gaps.allow_gaps_below(segments.store, gaps_end, segments.end)
         run = _Run(segments.active.size, segments.end)
+        known, expected = EpochCache(list(gap_epochs)) if gaps_end else None, segments.end
         try:
             for at, header in headers:
                 if self._must_roll(run, header, config):
-                    self._write_fetched_batches(run, config, now_ms)
+                    self._write_fetched_batches(run, config, now_ms, gaps_end > 0)
                     # A new segment begins at the log's end, even if compaction left a gap there: after a host crash a
                     # gap between segments means lost data.
                     self.roll(header.base_offset if header.last_offset - segments.end > MAX_RELATIVE else None)
@@ -235,10 +239,15 @@ class Appender:
                     run.apply_marker(producers, header, markers[at], header.base_offset, now_ms)
                 elif header.producer_id >= 0:
                     run.undo.append((header.producer_id, producers.apply_batch(header, header.base_offset, now_ms)))
+                if known is not None and header.leader_epoch > state.epochs.latest_epoch:
+                    state.is_epoch_file_stale |= state.epochs.record_epochs_in_gap(
+                        known, expected, header.base_offset, header.leader_epoch
+                    )
                 state.is_epoch_file_stale |= state.epochs.record_epoch_start(header.leader_epoch, header.base_offset)
                 run.buffers.append(whole[at : at + header.size])
                 run.add_batch(header.base_offset, header)
-            self._write_fetched_batches(run, config, now_ms)
+                expected = run.next_offset
+            self._write_fetched_batches(run, config, now_ms, gaps_end > 0)
         except StorageError:
             run.roll_back_producers(producers)
             if has_new_epoch:  # a mirror's leader keeps its own epoch, which may have no record yet
@@ -247,10 +256,13 @@ class Appender:
         if latest > state.epoch:
             state.set_leader_epoch(latest)
 
-    def _write_fetched_batches(self, run: _Run, config: LogConfig, now_ms: int) -> None:
+    def _write_fetched_batches(self, run: _Run, config: LogConfig, now_ms: int, has_gaps: bool) -> None:
         """Their epochs are written first, because a start after a process crash reads only the log's tail."""
         if self._state.is_epoch_file_stale:
             self._state.write_epochs()
+            if has_gaps:
+                # Only the file has the epochs that begin in a gap, so a power cut must not bring the old file back.
+                self._segments.store.sync_directory()
         self._write_batches(run, config, now_ms)
 
     def _write_batches(self, run: _Run, config: LogConfig, now_ms: int) -> None:

@@ -302,7 +302,11 @@ class Consumer(Client):
         if advanced.high_watermark <= self.position:
             return
         batches = [batch for batch in view.holding(self.position) if batch.base < advanced.high_watermark]
-        if not batches or batches[-1].next < advanced.high_watermark:
+        if self.world.settings.compaction:
+            # The last records below this watermark may be compacted away. The judge looks at each gap.
+            if not batches:
+                return
+        elif not batches or batches[-1].next < advanced.high_watermark:
             raise Violated(
                 f"I6: a consumer of {truth.describe()} at {self.position} is told of {advanced.high_watermark}, but "
                 f"finds records to {batches[-1].next if batches else self.position} only"
@@ -311,8 +315,8 @@ class Consumer(Client):
         self.last, self.last_epoch = batches[-1], batches[-1].epoch
 
 
-def make_batch(producer_id: int, sequence: int, values: list[bytes], now_ms: int) -> bytes:
+def make_batch(producer_id: int, sequence: int, values: list[bytes], now_ms: int, key: bytes | None = None) -> bytes:
     """A batch as a client sends it."""
-    records = [Record(number, now_ms, None, value) for number, value in enumerate(values)]
+    records = [Record(number, now_ms, key, value) for number, value in enumerate(values)]
     epoch = 0 if producer_id >= 0 else -1
     return build_batch(records, producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence)

@@ -32,7 +32,11 @@ class PopulatedWorld(World):
         for _ in range(count):
             self.values += 1
             values.append(b"%d" % self.values * self.engine.random.randint(1, 6))
-        return make_batch(producer_id, sequence, values, 1_700_000_000_000 + int(self.engine.time * 1000))
+        # Most keys are overwritten soon, and a few never.
+        key = (
+            b"%d" % self.engine.random.choices((0, 1, self.values), (9, 9, 1))[0] if self.settings.compaction else None
+        )
+        return make_batch(producer_id, sequence, values, 1_700_000_000_000 + int(self.engine.time * 1000), key)
 
     def add_producer(self, key: Key, *, pace: float, until: float) -> Producer:
         make = GatewayProducer if self.settings.gateways else Producer

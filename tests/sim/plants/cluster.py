@@ -40,9 +40,11 @@ from logeion.actors.runtime.cluster.confirmation import Confirmation
 from logeion.actors.storage.bell import Ringer
 from logeion.actors.storage.journal_syncs import JournalSyncs
 from logeion.actors.storage.leader_state import StateReader
+from logeion.log.cleaner.needed_batches import NeededBatches
 from logeion.log.disk import redo
 from logeion.log.disk.journal import Journal
 from logeion.log.disk.sync import SyncHandle
+from logeion.log.formats.epochs import EpochCache
 from logeion.log.log import Log
 from logeion.log.reading.view import LogView
 from logeion.log.restart.recovery import Recovery
@@ -80,6 +82,12 @@ def same_epoch(patch: pytest.MonkeyPatch) -> None:
         honest(self, key)
 
     patch.setattr(Starts, "queue_start", want)
+
+
+def epochs_from_batches(patch: pytest.MonkeyPatch) -> None:
+    """Compaction removes the first batches of a leader epoch, and a copy learns its epochs only from the others."""
+    patch.setattr(NeededBatches, "begins_epoch", lambda self, header: False)
+    patch.setattr(EpochCache, "record_epochs_in_gap", lambda self, *gap: False)
 
 
 def stale_reply(patch: pytest.MonkeyPatch) -> None:

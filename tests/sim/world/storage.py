@@ -6,7 +6,8 @@ import random
 
 from msgspec.structs import replace
 
-from logeion.actors.storage import journal_syncs, sync_machine
+from logeion.actors.storage import compaction, journal_syncs, sync_machine
+from logeion.log.cleaner.needed_batches import NeededBatches
 from logeion.log.disk import loop_guard
 from logeion.log.formats import producer_snapshot
 from logeion.log.restart import durability, snapshots
@@ -60,4 +61,8 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
         found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]
     if settings.busy_workers:
         found += [(sync_machine, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_schedule_write", _plan_late_turn)]
+    if settings.compaction:
+        found += [(compaction, "CHECK_S", 0.25), (compaction, "SOON_S", 0.25)]
+    if settings.compaction == "0.4.0":
+        found += [(NeededBatches, "begins_epoch", lambda needed, header: False)]
     return found

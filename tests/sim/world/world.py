@@ -14,6 +14,7 @@ from logeion.log.formats.checkpoints import decode_topic_id
 from logeion.wire.errors import MalformedError
 from tests.sim.world.bad_disk_judge import BadDiskJudge
 from tests.sim.world.cluster_judge import Judge, Key, Truth
+from tests.sim.world.compacted_judge import CompactedJudge
 from tests.sim.world.controllers import ControllerProcess
 from tests.sim.world.coordinators import CoordinatorProcess, OffsetsLeader
 from tests.sim.world.engine import Engine, Stuck
@@ -76,6 +77,9 @@ class Settings(msgspec.Struct, kw_only=True):
     raft_bytes: int = 1_048_576
     scrub_ms: int = 0
     compact: bool = False
+    # The topic is compacted all the time, and its replicas are copied anew: "current", or "0.4.0" for a cleaner that
+    # removes the first batch of a leader epoch too.
+    compaction: str = ""
     snapshot_bytes: int = 1_048_576
     assigned: list[int] = []
     # For how long a follower's shell still reads the lanes that its machine has given up.
@@ -120,6 +124,7 @@ class Settings(msgspec.Struct, kw_only=True):
         return {
             **allowed,
             **({"cleanup.policy": "compact"} if self.compact else {}),
+            **({"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"} if self.compaction else {}),
             "min.insync.replicas": str(self.min_isr),
             "logeion.flush": self.flush,
             "segment.bytes": str(self.segment_bytes),
@@ -140,6 +145,8 @@ class World:
         self.judge = (
             UncleanJudge(self) if settings.unclean else BadDiskJudge(self) if settings.bad_disk else Judge(self)
         )
+        if settings.compaction:
+            self.judge = CompactedJudge(self, TOPIC)
         self.gateway_judge = GatewayJudge(self)
         self.power_judge = PowerJudge(self)
         self.voters = tuple(range(1, settings.voters + 1))
