@@ -98,6 +98,17 @@ def test_a_copy_keeps_the_epochs_that_only_its_leader_could_tell(crash: tuple[st
     assert scrub.epochs.entries == [*EPOCHS, (6, 8)]
 
 
+@pytest.mark.plain_build
+@pytest.mark.parametrize("crash", HOST_CRASHES)
+def test_a_batch_that_outlives_a_power_cut_unsynced_has_the_epochs_of_its_gap(crash: tuple[str, str]) -> None:
+    leader, disk = with_epochs(), MemoryDisk()
+    compact_as_0_4_0(leader)
+    copy_of(leader, disk, notes=True)
+    disk.crash_host(*crash)
+    again = open_log(disk, **ONE_SEGMENT)
+    assert again.leader_epoch_cache.entries == [entry for entry in EPOCHS if entry[1] < again.end_offset]
+
+
 def test_an_expired_producers_last_batch_stays_as_long_as_an_earlier_one() -> None:
     leader = with_expired_producer()
     compact(leader, NOW)
