@@ -477,6 +477,7 @@ class Report(msgspec.Struct):
     elections: int = 0
     faults: dict[str, int] = {}
     gateways: dict[str, int] = {}
+    excuses: dict[str, int] = {}
 
 
 def run_chunk(bounds: tuple[int, int, int], worlds: type[ClusterWorld] = ClusterWorld) -> Report:
@@ -505,6 +506,8 @@ def run_chunk(bounds: tuple[int, int, int], worlds: type[ClusterWorld] = Cluster
             report.faults[name] = report.faults.get(name, 0) + count
         for name, count in world.gateway_judge.counts.items():
             report.gateways[name] = report.gateways.get(name, 0) + count
+        for name, count in world.engine.excuses.items():
+            report.excuses[name] = report.excuses.get(name, 0) + count
     report.cpu_s = time.process_time() - began
     return report
 
@@ -550,6 +553,8 @@ def add(total: Report, part: Report) -> None:
         total.faults[name] = total.faults.get(name, 0) + count
     for name, count in part.gateways.items():
         total.gateways[name] = total.gateways.get(name, 0) + count
+    for name, count in part.excuses.items():
+        total.excuses[name] = total.excuses.get(name, 0) + count
 
 
 def main(arguments: Sequence[str] | None = None, worlds: type[ClusterWorld] = ClusterWorld) -> int:
@@ -581,6 +586,7 @@ def main(arguments: Sequence[str] | None = None, worlds: type[ClusterWorld] = Cl
     print(msgspec.json.encode(total).decode())
     if origin:
         figures = {"seeds": total.seeds, "faults": sum(total.faults.values()), "failed": total.failed}
+        figures["excuses"] = total.excuses
         trial = f"the run has fewer than {PUBLISHED_SEEDS} seeds" if options.seeds < PUBLISHED_SEEDS else None
         results.save(f"sim-{worlds.kind}", results.Result(origin, vars(options), figures), trial)
     return 1 if total.failed else 0

@@ -14,6 +14,7 @@ import itertools
 import random
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 
 import msgspec
@@ -126,6 +127,8 @@ class World:
         self.tokens = itertools.count(1)
         self.waiting: dict[int, Callable[[Message], None]] = {}
         self.log = OffsetsLog()
+        # What was let pass though a rule forbids it.
+        self.excuses: Counter[str] = Counter()
         self.settings = GroupsSection(
             initial_rebalance_delay_ms=self.random.choice([0, 300]),
             consumer_session_timeout_ms=6_000,
@@ -352,6 +355,8 @@ class World:
             over = isinstance(other, ClassicMember) and known is not None and other.epoch < known.epoch
             if known is not None and not (over and other.instance_id):
                 raise Violated(f"{member.name} was given {sorted(given)} while {other.name} owns {sorted(other.owned)}")
+            why = "one was expelled" if known is None else "a static member slept through a rebalance"
+            self.excuses[f"partition has two owners: {why}"] += 1
 
     def check_settled(self) -> None:
         """After the calm: everybody alive is a member, and each partition has exactly one owner."""
@@ -380,6 +385,7 @@ class Report(msgspec.Struct):
     seconds: float
     acks: int
     changes: int
+    excuses: dict[str, int]
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -390,6 +396,7 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     began = time.monotonic()
     acks = changes = 0
+    excuses: Counter[str] = Counter()
     for seed in range(options.start, options.start + options.seeds):
         try:
             world = run_seed(seed, protocol=options.protocol)
@@ -397,8 +404,9 @@ def main(arguments: list[str] | None = None) -> int:
             print(violation)
             return 1
         acks, changes = acks + world.acks, changes + world.changes
+        excuses += world.excuses
     seconds = round(time.monotonic() - began, 1)
-    report = Report(seeds=options.seeds, seconds=seconds, acks=acks, changes=changes)
+    report = Report(seeds=options.seeds, seconds=seconds, acks=acks, changes=changes, excuses=dict(excuses))
     print(msgspec.json.encode(report).decode())
     return 0
 

@@ -150,6 +150,8 @@ class MirrorJudge:
                 self._offsets(batch)
             else:
                 end = self._ends_before_promotion.get((truth.directory, batch.epoch), 0)
+                if self.is_promoted and batch.base < end:
+                    self.world.excuse("copy committed after the promotion: it was appended before")
                 self._enter(truth, entry_of(batch), after_promotion=self.is_promoted and batch.base >= end)
 
     def _enter(self, truth: Truth, entry: Entry, *, after_promotion: bool) -> None:
@@ -271,11 +273,15 @@ class MirrorJudge:
     def check_report(self) -> None:
         """A forced promotion lists each transaction that it aborts, or says that it cannot."""
         listed = [(found.partition, found.first_offset) for found in self.report.aborted]
-        if not self.report.topics or any("not listed" in problem for problem in self.report.problems):
+        if not self.report.topics:
+            return
+        if any("not listed" in problem for problem in self.report.problems):
+            self.world.excuse("aborts not listed: the promotion says that it cannot")
             return
         for index, ledger in self.ledgers.items():
             for producer, records in outcomes(ledger.copied)[1].items():
                 if producer in ledger.unended or records[-1].offset < ledger.trimmed:
+                    self.world.excuse("abort not listed: its records were deleted")
                     continue
                 base = _by_offset(ledger.copied)[records[0].offset][0].base
                 if (index, base) not in listed:
@@ -291,6 +297,7 @@ class MirrorJudge:
             if records[-1].offset >= start:
                 where = f"offset {records[0].offset} of partition {index}"
                 raise Violated(f"M6: a transaction of {producer} hangs at {where}")
+            self.world.excuse("transaction left open: its records were deleted")
         wanted = [record for record in committed if record.offset >= start]
         same = table_of(kept) == table_of(wanted) if self.world.plan.compacted else kept == wanted
         if not same or any(record not in wanted for record in kept):

@@ -198,6 +198,7 @@ class QueueJudge:
             self.count("finished")
         elif (excuse := self._no_job(job)) and (not job.is_dead or excuse == "marker"):
             self.count(f"skipped: {excuse}")
+            self.world.excuse(f"job not delivered: {excuse}")
         elif not is_due:
             raise Violated(f"Q1: {job} is finished after {job.attempts} attempts, and nobody has accepted it")
         elif self.settings.dead_letter_topic:
@@ -239,6 +240,8 @@ class QueueJudge:
         record = self._records[truth.directory][job.offset][1]
         is_omitted = "omitted" in origin and self._no_job(job)
         copied = record if record and self.settings.copies_records and not is_omitted else Record()
+        if is_omitted:
+            self.world.excuse("dead letter without its record: the log had dropped it")
         own = [header for header in letter.headers if not header[0].startswith(_ORIGIN)]
         if (letter.key, letter.value, own) != (copied.key, copied.value, copied.headers):
             raise Violated(f"Q4: the dead letter of {job} is {letter}, and the record is {record}")
@@ -300,6 +303,8 @@ class QueueJudge:
         batch, true = self._records[job.truth.directory][job.offset]
         if record != true and (record is not None or not self._is_outdated(job)):
             raise Violated(f"Q6: {member} gets {record} for {job}, where {true} is committed")
+        if record != true:
+            self.world.excuse("job without its record: compacted")
         if record is not None and self.settings.is_read_committed and batch.producer >= 0:
             self.world.transactions.read(job.truth, batch, kept=True)
         until = hand_out.at + self.settings.lock_ms / 1000 - CLOCKS_S
@@ -307,6 +312,9 @@ class QueueJudge:
         for other in job.locks:
             if self._is_live(lock) and self._is_live(other) and _epoch(other) == _epoch(lock):
                 raise Violated(f"Q2: {other.member} and {member} have locks on {job} in leader epoch {_epoch(lock)}")
+            is_early = self._is_live(lock) and self.engine.time < other.until and _epoch(other) == _epoch(lock)
+            if is_early:
+                self.world.excuse("job locked twice: the first lock's connection, lane or Queue had ended")
         if job.locks:
             self.count("delivered again" if _epoch(job.locks[-1]) == _epoch(lock) else "delivered in another epoch")
             if job.locks[-1].hand_out.queue.was_killed and _epoch(job.locks[-1]) == _epoch(lock):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from logeion.actors.controller.raft import leader
@@ -36,6 +37,8 @@ class Judge:
         self.votes: dict[tuple[int, int], int] = {}
         self.written: dict[tuple[int, int], tuple[Entry, int]] = {}
         self.committed: dict[int, int] = {}
+        # What was let pass though a rule forbids it.
+        self.excuses: Counter[str] = Counter()
         self.installed = 0
         self.end = 0
         self.last_term = 0
@@ -133,6 +136,8 @@ class Judge:
         assert raft is not None and isinstance(raft.role, Leader)
         if raft.term not in self.given_up or old.number in self.world.older:
             raise Violated(f"{old.number} still has its lease of term {raft.term}, yet another voter leads")
+        if raft.term not in self.replaced_within_lease:
+            self.excuses["leader replaced within its lease: it was taken for killed"] += 1
         self.replaced_within_lease.add(raft.term)
         replaced_at = min((at for term, at in self.elected_at.items() if term > raft.term), default=self.world.time)
         if leader.reads_confirmed_until(raft, raft.role, old.now) >= old.shift + replaced_at * old.rate:
@@ -158,6 +163,8 @@ class Judge:
         holders = [n for n, each in hosts if any(d.has(entry.end, entry.term) for d in (each.disk, *each.lost))]
         if len(holders) * 2 <= len(raft.log.voters):
             raise Violated(f"{host.number} commits {entry}, on the disks of {holders} of {raft.log.voters} alone")
+        if 2 * sum(each.disk.has(entry.end, entry.term) for _, each in hosts) <= len(hosts):
+            self.excuses["commit without a majority: a voter's disk was lost"] += 1
         self.history.append(entry)
         self.at[entry.end] = entry
         self.end, self.last_term = entry.end, entry.term

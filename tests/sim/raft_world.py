@@ -15,7 +15,7 @@ import itertools
 import random
 import sys
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
 
@@ -466,6 +466,7 @@ class Report(msgspec.Struct):
     transfers: int
     disks_lost: int
     replaced_within_lease: int = 0
+    excuses: dict[str, int] = {}
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -494,6 +495,7 @@ def main(arguments: list[str] | None = None) -> int:
         report.transfers += world.transfers
         report.disks_lost += world.disks_lost
         report.replaced_within_lease += len(world.judge.replaced_within_lease)
+        report.excuses = dict(world.judge.excuses + Counter(report.excuses))
         report.seconds = round(time.monotonic() - began, 1)
         if report.seconds > options.seconds:
             break

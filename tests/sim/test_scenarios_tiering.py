@@ -186,7 +186,7 @@ def test_a_log_start_that_moved_on_a_full_disk_reaches_both_files_once_there_is_
             assert not stage.power_judge._stale_tiers
 
 
-def reopen_after_deletion(stage: TieringStage, offset: int, *, new_leader: bool = True) -> Client:
+def reopen_after_deletion(stage: TieringStage, offset: int, *, anew: str = "leader") -> Client:
     """The client has a batch at 1 and its marker at 2. All before ``offset`` goes, and its next transaction begins."""
     client = Client(stage)
     with stage.store(REFUSED, "put"):
@@ -194,9 +194,10 @@ def reopen_after_deletion(stage: TieringStage, offset: int, *, new_leader: bool 
         client.end(commit=True)
         stage.wait(lambda: stage.transactions.idle and stage.truth.end == 3)
         stage._delete_before(stage.truth, offset)
-        if new_leader:
+        if anew:
             stage.wipe(2).start()
             stage.wait(lambda: stage.said(f"2:replica/t-0 begins anew at {offset}"))
+        if anew == "leader":
             stage.hand_to(2)
     client.open(batches=0)
     return client
@@ -207,6 +208,7 @@ def test_a_producer_of_which_a_new_leader_has_only_a_marker_goes_on_in_a_new_epo
         client = reopen_after_deletion(stage, 2)
         assert not stage.do(client, client.sending())
         assert stage.said("its sequence was deleted") and stage.leader().log.end_offset == 3
+        assert stage.engine.excuses["sequence refused: the leader began behind the producer's last batch"] == 1
         client.abort()
         assert stage.do(client, client._initialise())
         client.open(batches=2)
@@ -214,11 +216,13 @@ def test_a_producer_of_which_a_new_leader_has_only_a_marker_goes_on_in_a_new_epo
 
 
 @pytest.mark.parametrize(
-    ("offset", "new_leader"), [(1, True), (3, True), (2, False)], ids=["batch kept", "marker deleted", "old leader"]
+    ("offset", "anew"),
+    [(1, "leader"), (3, "leader"), (2, ""), (2, "follower")],
+    ids=["batch kept", "marker deleted", "old leader", "new follower"],
 )
-def test_no_other_deletion_excuses_a_refused_sequence(offset: int, new_leader: bool) -> None:
+def test_no_other_deletion_excuses_a_refused_sequence(offset: int, anew: str) -> None:
     with TieringStage.patched(), closing(TieringStage(transactions=True, **PAIR)) as stage:
-        client = reopen_after_deletion(stage, offset, new_leader=new_leader)
+        client = reopen_after_deletion(stage, offset, anew=anew)
         with (
             patch.object(ProducerStates, "check_epoch_and_sequence", side_effect=OutOfOrderSequenceNumberError("bug")),
             pytest.raises(Violated, match="OUT_OF_ORDER_SEQUENCE_NUMBER"),

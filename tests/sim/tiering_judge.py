@@ -150,7 +150,11 @@ class TieringJudge:
             return "retention by time"
         # A log counts its uncommitted batches too. They may have been cut off since.
         seen = {batch.body: batch for batch in world.judge.read.values() if batch.next > offset and batch.producer >= 0}
-        return "retention by size" if 0 <= world.plan.retention_bytes <= sum(map(size_of, seen.values())) else ""
+        if not 0 <= world.plan.retention_bytes <= sum(map(size_of, seen.values())):
+            return ""
+        if sum(size_of(batch) for batch in batches if batch.next > offset) < world.plan.retention_bytes:
+            world.excuse("retention by size kept too little: uncommitted batches count")
+        return "retention by size"
 
     # The bucket
 
@@ -189,6 +193,8 @@ class TieringJudge:
             raise Violated(f"S3: {who} gives up records without cause")
         if new.log_start < old.log_start and not self.world.settings.unclean:
             raise Violated(f"S4: {who} takes the log start back from {old.log_start} to {new.log_start}")
+        if new.log_start < old.log_start:
+            self.world.excuse("manifest's log start fell: unclean election")
         self.check_start(key, new.log_start, who)
         named = {names.MANIFEST: 0}
         self._check_batches(new, list(self._batches(prefix, new.spans, named)), who)
@@ -211,6 +217,8 @@ class TieringJudge:
                     is_true or (batch.base >= truth.end and self._was_true(truth, batch))
                 ):
                     raise Violated(f"S2: at offset {position}, {who} does not have the committed batch")
+                if not is_true:
+                    self.world.excuse("uncommitted batch in a manifest: unclean election")
                 self.uploaded.setdefault((truth.key, batch.next), {})[batch.epoch] = batch
                 position = batch.next
         if position != manifest.remote_end_offset:
@@ -312,6 +320,8 @@ class TieringJudge:
             }
         # A node that dies in its check of the store leaves one small object, which its next check replaces.
         left = sorted(key for key in world.bucket.objects.keys() - expected if PROBES not in key)
+        if not left and world.bucket.objects.keys() - expected:
+            world.excuse("object left in the store: a probe of a node that died")
         return f"nothing names {left}" if left else ""
 
     def _late_retention(self, truth: Truth, manifest: Manifest) -> str:

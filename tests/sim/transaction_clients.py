@@ -135,8 +135,10 @@ class Caller(AsyncProcess):
             pause = min(2 * pause, 0.5)
 
     def _give_up_if_forgotten(self, truth: Truth, body: apis.ProduceRequest) -> None:
-        [batch] = parse(bytes(body.topic_data[0].partition_data[0].records or b""))
-        if follows_forgotten_batch(truth, batch):
+        records = bytes(body.topic_data[0].partition_data[0].records or b"")
+        refusing = truth.states.get(self.world.gateway_judge.refused_by(records, OutOfOrderSequenceNumberError.code))
+        if refusing is not None and follows_forgotten_batch(truth, parse(records)[0], refusing.leader):
+            self.world.excuse("sequence refused: the leader began behind the producer's last batch")
             self.world.note(f"{self.name} is refused: its sequence was deleted with its records")
             raise Refused
 

@@ -46,17 +46,17 @@ def decision_of(batch: Batch) -> bool | None:
     return records_of(batch)[0].key == b"\0\0\0\1" if batch.body[_FLAGS_AT] & CONTROL else None
 
 
-def follows_forgotten_batch(truth: Truth, sent: Batch) -> bool:
-    """Whether this is its producer's next batch, and a replica began between the last one and a marker.
+def follows_forgotten_batch(truth: Truth, sent: Batch, leader: int) -> bool:
+    """Whether this is its producer's next batch, and the refusing leader began between the last one and a marker.
 
-    That replica knows the epoch but no sequence. Like Kafka, it accepts only sequence 0.
+    That leader knows the epoch but no sequence. Like Kafka, it accepts only sequence 0.
     """
     identity = sent.producer, sent.producer_epoch
     own = [batch for batch in truth.batches.values() if (batch.producer, batch.producer_epoch) == identity]
     last = max((batch for batch in own if decision_of(batch) is None), default=None)
     if last is None or sent.sequence != last.sequence + last.next - last.base:
         return False
-    return any(last.next <= start <= max(own).base for start in truth.blank_starts)
+    return last.next <= truth.blank_starts.get(leader, -1) <= max(own).base
 
 
 @dataclass(eq=False)
@@ -146,8 +146,10 @@ class TransactionJudge:
     def _enter(self, ledger: Ledger, batch: Batch, where: str) -> None:
         commit = decision_of(batch)
         if commit is None:
-            if self._owners.get(batch.body) in ledger.ended and not self._owners[batch.body].may_reopen:
-                raise Violated(f"T5: {where} belongs to {self._owners[batch.body]}, whose marker came before")
+            if self._owners.get(batch.body) in ledger.ended:
+                if not self._owners[batch.body].may_reopen:
+                    raise Violated(f"T5: {where} belongs to {self._owners[batch.body]}, whose marker came before")
+                self.world.excuse("batch behind its marker: a late request of the old protocol")
             ledger.open.setdefault(batch.producer, []).append(batch)
             return
         batches = ledger.open.pop(batch.producer, [])

@@ -202,13 +202,18 @@ class Producer(Backlog):
         truth = self.world.judge.truths.get(self.key)
         newest = truth.newest if truth is not None else None
         if truth is None or newest is None or newest.leader_epoch != self.epoch:
-            return  # a leader whose time is over knows less than it should
+            self.world.excuse("sequence refused: by a replaced leader")
+            return
         lost = self.world.judge.may_have_lost(self.key, self.producer_id)
         if self.acked and not lost and not self.was_deleted(truth):
             raise Violated(
                 f"exactly once: producer {self.producer_id} has acks for all before sequence {self.waiting[0][0]}, and "
                 f"the leader says: {reply.reason}"
             )
+        if self.acked:
+            self.world.excuse(f"sequence refused: {'unclean election' if lost else 'its batch was deleted'}")
+        else:
+            self.world.excuse("sequence refused: the producer had no ack yet")
         # Its first batches were refused, a later one was not, and a log that knows nothing of a producer takes any
         # sequence for its first (as Kafka's does). Or its batch is in, and was deleted before its ack was heard: a
         # replica that began after it does not know it any more. Or what was acknowledged is gone, as it may be. Begin

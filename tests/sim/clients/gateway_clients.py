@@ -375,13 +375,16 @@ class GatewayProducer(GatewaySender, Backlog):
         newest = truth.newest if truth is not None else None
         epoch = self.world.gateway_judge.refused_by(batch, errors.OutOfOrderSequenceNumberError.code)
         if truth is None or newest is None or newest.leader_epoch != epoch:
-            return  # a leader whose time is over knows less than it should
+            self.world.excuse("sequence refused: by a replaced leader")
+            return
         # What was committed and deleted before its ack was heard, a replica that began after it does not know.
         if self.acked and not self.was_deleted(truth):
             raise Violated(
                 f"exactly once: producer {self.producer_id} has acks for all before sequence {sequence}, and "
                 f"the leader says: {result.error_message}"
             )
+        why = "its batch was deleted" if self.acked else "the producer had no ack yet"
+        self.world.excuse(f"sequence refused: {why}")
         # As for a producer that asks a leader itself: a log that knows nothing of it takes any sequence for its first.
         self.begin_again()
         self.world.gateway_judge.count("another id")

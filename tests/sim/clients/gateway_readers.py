@@ -133,7 +133,9 @@ class GatewayConsumer(GatewayClient):
         judge.count(f"fetch {result.error_code}")
         judge.watermark(port, truth, result.high_watermark)
         if result.error_code == 0:
-            if not judge.may_be_old(port, truth, asked):
+            if judge.may_be_old(port, truth, asked):
+                judge.excuse_old_end(port, self.position, result, acked)
+            else:
                 judge.visible(port, truth, self.position, result, acked)
                 if not result.records and 0 <= result.high_watermark <= self.position:
                     judge.heard.reached(self.key, self.name, asked, self.engine.time, result.high_watermark)

@@ -176,6 +176,8 @@ class Site:
         if member.member_id not in known:
             return
         for other in self.alive:
+            if other is not member and other.member_id not in known and other.owned & given:
+                self.groups.judge.world.excuse("partition has two owners: one was expelled")
             if other is not member and other.member_id in known and other.owned & given:
                 raise Violated(
                     f"{self.group}: {member.name} was given {sorted(given)} while {other.name} owns "

@@ -23,6 +23,7 @@ class BadDiskJudge(Judge):
     def spoil(self, host: int) -> None:
         for key in self.truths:
             self.spoiled[host, key] = self.world.hosts[host].tree
+            self.world.excuse("replica not compared: its disk is damaged")
             self.replicas.pop((host, key), None)
 
     def is_member(self, host: int, truth: Truth) -> bool:

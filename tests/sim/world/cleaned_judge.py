@@ -28,6 +28,7 @@ class CleanedJudge(Judge):
     def logged(self, host: int, truth: Truth, *, leader: str, epoch: int, alive: bool = True) -> None:
         if self.is_cleaned(truth):
             self.replica(host, truth).here.refresh()
+            self.world.excuse("replica not compared: its topic is cleaned")
         else:
             super().logged(host, truth, leader=leader, epoch=epoch, alive=alive)
 

@@ -41,8 +41,8 @@ class Truth:
         # begin later.
         self.start = 0
         self.trimmed = 0
-        # Where replicas began anew without the state of the producers.
-        self.blank_starts: set[int] = set()
+        # By host: where its replica last began anew without the state of the producers.
+        self.blank_starts: dict[int, int] = {}
         # By leader epoch: what was last committed of the partition in it, and who appended in it.
         self.states: dict[int, PartitionChanged] = {}
         self.newest: PartitionChanged | None = None
@@ -67,9 +67,16 @@ class Replica:
         self.sequences: dict[tuple[int, int, int], int] = {}
         self.looked = 0
         self.high_watermark = 0
+        # The watermark that was last seen, and why ``high_watermark`` was last set below it.
+        self.seen_watermark, self.lowered_by = 0, ""
         # The watermark with which the next process must begin at least; None: all of ``high_watermark``.
         self.saved_watermark: int | None = None
         self.log_start = 0
+
+    def allow_watermark(self, offset: int, why: str) -> None:
+        """The watermark may fall to this offset."""
+        if offset < self.high_watermark:
+            self.high_watermark, self.lowered_by = offset, why
 
 
 class Judge:
@@ -264,6 +271,8 @@ class Judge:
                     raise Violated(
                         f"I7: {truth.directory} on {host} holds {sequence} twice, at {first_at} and {batch.base}"
                     )
+                if first_at >= 0:
+                    self.world.excuse("batch stored twice: the first copy was deleted")
                 replica.sequences[sequence] = batch.base
             if leader and batch.epoch == epoch:
                 first = truth.appenders.setdefault(epoch, leader)
@@ -296,7 +305,10 @@ class Judge:
             raise Violated(
                 f"I3: the watermark of {truth.directory} on {host} from {replica.high_watermark} to {high_watermark}"
             )
-        replica.high_watermark = high_watermark
+        if high_watermark < replica.seen_watermark:
+            why = "a write of its file was lost" if high_watermark < replica.high_watermark else replica.lowered_by
+            self.world.excuse(f"watermark fell: {why}")
+        replica.high_watermark = replica.seen_watermark = high_watermark
         view = replica.here
         if leading and high_watermark > truth.end:
             self._more_truth(host, truth, view, high_watermark, partition_epoch)
@@ -370,11 +382,11 @@ class Judge:
         """A new process has found this watermark. A busy log may have saved it after the judge's last look."""
         replica = self.replica(host, truth)
         if replica.saved_watermark is not None:
-            replica.high_watermark = min(replica.high_watermark, max(replica.saved_watermark, high_watermark))
+            replica.allow_watermark(max(replica.saved_watermark, high_watermark), "crash of a busy log")
 
     def forget(self, host: int, truth: Truth) -> None:
         """The power went, and the watermark is not synced: the next process on this log may know less of it."""
-        self.replica(host, truth).high_watermark = 0
+        self.replica(host, truth).allow_watermark(0, "power cut")
 
     def storage_lost(self, host: int, key: Key, *, log_failed: bool = False) -> None:
         """What this host held of the partition is gone; ``log_failed``: because its log could not be synced, say."""
@@ -383,7 +395,8 @@ class Judge:
         self.budget[host, key] = self.world.engine.time
         replica = self.replicas.get((host, key))
         if replica is not None:
-            replica.log_start = replica.high_watermark = 0
+            replica.log_start = 0
+            replica.allow_watermark(0, "storage lost")
 
     def lost_is_known(self, host: int, key: Key) -> None:
         """From now on the controller can know that: whoever is in the ISR again has got it all back."""
@@ -398,7 +411,7 @@ class Judge:
         """The partition's directory is gone: the next one there begins from nothing."""
         replica = self.replicas.get((host, key))
         if replica is not None:
-            replica.log_start = replica.high_watermark = 0
+            replica.log_start = replica.high_watermark = replica.seen_watermark = 0
 
     def restored(self, host: int, image: MetadataImage, next_offset: int) -> None:
         """A controller begins with a snapshot."""

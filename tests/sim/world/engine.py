@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any
@@ -31,6 +32,7 @@ class Engine:
         # Whether the code that runs now belongs to a thread. Its syncs block no loop.
         self.in_thread = False
         self.trace: list[str] = []
+        self.excuses: Counter[str] = Counter()
         self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self._order = 0
 

@@ -138,6 +138,12 @@ class GatewayJudge:
         replaced = truth.newest is not None and truth.newest.leader != host
         return replaced and asked <= truth.relieved[host] + self.world.settings.session_s / 2
 
+    def excuse_old_end(self, port: Port, position: int, result: Any, acked: int) -> None:
+        """``may_be_old`` holds. That is an excuse if the answer would not pass ``visible``."""
+        if not result.records and position < acked and 0 <= result.high_watermark < acked:
+            fenced = port.other.host in self.world.judge.image.fenced
+            self.world.excuse(f"old end told: by a {'falsely fenced' if fenced else 'replaced'} leader")
+
     def _is_unaware(self, host: int, asked: float) -> bool:
         """Whether this host looked killed to another one, and its Controller had not yet seen their lane close."""
         return any(

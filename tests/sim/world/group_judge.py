@@ -161,6 +161,8 @@ class GroupJudge:
         # A commit that a member gave up waiting for may come after its next one.
         if value.offset < before and not (own == f"{epoch}|{member}" and int(number) < last):
             raise Violated(f"{where} by {identity} went from {before} to {value.offset}")
+        if value.offset < before:
+            self.world.excuse("group's offset fell: a commit that its member had given up")
         group.positions[place] = (value.offset, f"{epoch}|{member}", int(number))
         commits = group.commits.setdefault(place, {})
         commits[value.metadata] = len(commits) + 1

@@ -89,6 +89,7 @@ class PowerJudge:
             store, state = Store(files, spec.log_directory), disk.names[spec.log_directory].get(names.STATE)
             if state and store.read_decoded(names.STATE, checkpoints.State.decode) is None:
                 store.replace_file(names.STATE, bytes(state.synced), durable=True)
+                world.excuse("torn state file repaired: a full disk kept a stale remote.log.state")
         open_log = partial(
             Log.open, spec.log_directory, config, files=files, now_ms=disk.now_ms(), topic_id=spec.topic_id
         )
@@ -114,6 +115,7 @@ class PowerJudge:
                     raise
                 copy.is_remote = False  # a sole replica would take a follower's high watermark for synced
                 log, end = open_log(), hole.start
+                world.excuse("power cut taken for damage: among unsynced records")
             if log.tier.is_enabled and names.TIER not in disk.durable.get(spec.log_directory, {}):
                 log.set_tier_id(spec.slice.tier_id)  # as a node's start does
             log.close()

@@ -206,6 +206,8 @@ class QuorumJudge:
                 f"controller {host} commits {entry.offset} to {entry.end} of term {entry.term}, durable on {holders} "
                 f"of the voters {voters} alone"
             )
+        if self._held and 2 * sum(self.holds(voter, entry.end, entry.term) for voter in voters) <= len(voters):
+            self.world.excuse("commit without a majority: a voter's disk was lost")
         self.history[entry.end] = entry
         self.end, self.last_term = entry.end, entry.term
         if entry.voters is not None:

@@ -234,7 +234,7 @@ class ReplicaProcess(LogProcess):
             elif isinstance(effect, Reset):
                 self.world.note(f"{self.name} begins anew at {effect.offset}")
                 if truth := self.world.judge.truths.get(self.key):
-                    truth.blank_starts.add(effect.offset)
+                    truth.blank_starts[self.host] = effect.offset
             honest(effect)
             if isinstance(effect, Commit):
                 self.look_again()
@@ -242,7 +242,8 @@ class ReplicaProcess(LogProcess):
         def reset_stale(offset: int) -> None:
             # F11 lowers the watermark. The judge still checks that members of the ISR and ELR keep their records.
             if (replica := self.world.judge.replicas.get((self.host, self.key))) is not None:
-                replica.high_watermark, replica.saved_watermark = 0, None
+                replica.allow_watermark(0, "reset of a stale log")
+                replica.saved_watermark = None
             honest_reset(offset)
 
         honest_reset = service._reset_stale_log

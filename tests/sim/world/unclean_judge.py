@@ -217,6 +217,8 @@ class UncleanJudge(Judge):
                 and not unproven
             ):
                 self._passed[node] = record
+            elif self.image.is_eligible_for_isr(node) and (node, key) not in self.lost:
+                self.world.excuse("live member passed over: it was reassigned or restarted")
         held = 0
         if (record.leader, key) not in self.lost:
             held = self.agreed(self._vouched(record.leader, truth), truth)
@@ -238,6 +240,7 @@ class UncleanJudge(Judge):
         left = [node for node in (*before.isr, *before.elr) if (node, truth.key) not in self.lost]
         if record.leader in before.last_known and not left:
             self.last_known += 1
+            self.world.excuse("unclean election without permission: the last known leader")
             return
         raise Violated(f"an unclean election that nobody has allowed: {truth.describe()} from {before} to {record}")
 
@@ -271,7 +274,10 @@ class UncleanJudge(Judge):
             if own is not None and own.leader == host and own.epoch > epoch:
                 replica = self.replica(host, followed)
                 kept = max(offset, self.agreed(replica.here, followed))
-                own.held, replica.high_watermark = min(own.held, kept), min(replica.high_watermark, kept)
+                if kept < own.held:
+                    own.held = kept
+                    self.world.excuse("unclean leader holds less: it still followed an earlier one")
+                replica.allow_watermark(kept, "unclean election")
 
     def _begin(self, host: int, truth: Truth, awaited: Awaited, log_start: int, high_watermark: int) -> Line:
         lines, vouched, here = self._lines(truth.key), self._vouched(host, truth), self.replica(host, truth).here
@@ -307,6 +313,8 @@ class UncleanJudge(Judge):
         lines.lost |= {batch.producer for batch in lost if batch.producer >= 0}
         self.lost_batches += len(lost)
         self.lost_acks += sum((batch.base, batch.epoch) in lines.acked for batch in lost)
+        if lost:
+            self.world.excuse("committed records lost: unclean election")
         lines.add(line)
         self.tags[host, truth.key] = line.since
         self.world.note(f"{truth.describe()}: true is now what {host} has, from {cut} on its own: {len(lost)} are lost")
@@ -381,7 +389,7 @@ class UncleanJudge(Judge):
         if tag < since(truth):
             # It may go back on the way to the newer line; what is new comes from a leader of that.
             higher = known and high_watermark > replica.high_watermark
-            replica.high_watermark = min(replica.high_watermark, high_watermark)
+            replica.allow_watermark(high_watermark, "unclean election")
             if not higher:
                 truth = self._newest_fit(truth, tag, lambda line: self._fits(replica.here, line, high_watermark))
             self.tags[host, key] = since(truth)
@@ -412,7 +420,9 @@ class UncleanJudge(Judge):
         tag = self.tags.get((host, truth.key), -1)
         if tag < since(truth):
             replica = self.replica(host, truth)
-            replica.log_start = min(replica.log_start, log_start)
+            if log_start < replica.log_start:
+                replica.log_start = log_start
+                self.world.excuse("log start fell: unclean election")
             truth = self._newest_fit(truth, tag, lambda line: log_start <= line.trimmed)
         super().started(host, truth, log_start)
 
@@ -431,6 +441,7 @@ class UncleanJudge(Judge):
             self._lines(truth.key).acked.add((base, truth.batches[base].epoch))
         else:
             self.late_acks += 1
+            self.world.excuse("lost record acknowledged: the leader had not heard of an unclean election")
 
     def goes_on(self, host: int, key: Key, epoch: int, last: Batch | None, reader: str) -> None:
         """A consumer that has read ``last`` reads on from a leader, and nobody has told it to begin elsewhere."""

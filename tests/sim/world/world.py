@@ -251,6 +251,10 @@ class World:
     def note(self, line: str) -> None:
         self.engine.note(line)
 
+    def excuse(self, name: str) -> None:
+        """A judge lets something pass that its rule forbids, because of a known limit. The report counts these."""
+        self.engine.excuses[name] += 1
+
     def crashed(self, process: Process, cause: str) -> None:
         """A process ended of an exception: the product is wrong, whatever the judges say."""
         self.note(f"{process.name} crashed: {cause.splitlines()[-1]}")
