@@ -203,7 +203,7 @@ def test_out_of_range_with_records_still_here_waits_until_they_are_taken() -> No
             cluster.logs.clear()
             cluster.starts[A0] = 10
             cluster.write("a", 0, [b"new"])
-            await asyncio.sleep(0.05)  # nothing may happen to what was fetched
+            await until(lambda: records.reader.positions[0].out_of_range)
             before = cluster.count(FETCH)
             await asyncio.sleep(0.2)  # nothing may happen: hardly a fetch
             assert cluster.count(FETCH) - before <= 2

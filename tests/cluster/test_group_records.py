@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -141,8 +140,13 @@ def test_offsets_that_reach_the_log_after_the_abort_are_refused(broker: Broker, 
         end = wire.latest("__consumer_offsets", 0)
         # An operator's pause lasts. Any other is taken for a hang after a second or so.
         run("actor", "pause", coordinator, "--for", "5m", "--yes", "-b", broker.bootstrap)
+
+        def count_waiting() -> int:
+            return json.loads(run("actor", "show", coordinator, "-o", "json", "-b", broker.bootstrap))["waiting"]
+
+        before = count_waiting()
         late = pool.submit(producer.commit, 2, add=False, **producer.ids)
-        time.sleep(0.3)  # nothing may happen: the verified commit waits for its Coordinator
+        until(lambda: count_waiting() > before, 20, "the verified commit waits for its Coordinator")
         producer.end(commit=False)
         until(lambda: wire.latest("__consumer_offsets", 0) > end, 20, "the marker")
         run("actor", "resume", coordinator, "-b", broker.bootstrap)

@@ -86,7 +86,7 @@ def test_a_reader_that_missed_the_deletion_uses_no_offset_of_the_old_topic(
         write(client, topic, 0, [b"old"] * 5)
         assert all(consumer.poll(WITHIN_S) for _ in range(5))
         consumer.pause()
-        time.sleep(0.1)  # nothing may happen: no fetch waits at the broker any more
+        until(lambda: not consumer._core.reader._fetchers, WITHIN_S, "a fetch still waits at the broker")
         client.admin.delete_topic(topic)
         client.admin.create_topic(topic, partitions=1)
         write(client, topic, 0, [b"new"] * count)

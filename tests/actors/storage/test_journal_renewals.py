@@ -244,3 +244,17 @@ def test_a_log_that_joins_late_is_ready_for_the_next_journal_at_once(world):
         assert is_acknowledged_without_a_thread(world, late)
         world.system.loop.pass_time(1)
     assert reopen(after_power_cut(world), late).end_offset == JOINED + 2
+
+
+def test_a_log_that_a_disk_job_has_leaves_the_journal_instead_of_switching(world):
+    replica = renewing(world)
+    world.go_on()
+    old, ownership = replica.log.links.journal, replica.log.segment_files.ownership
+    replica.syncer.suspend()
+    ownership.lend_to_disk_job()
+    world.system.loop.pass_time(MAX_AGE_S * (1 - RENEWALS_BY))
+    assert replica.log.links.journal is old
+    ownership.reclaim_from_disk_job()
+    replica.syncer.resume()
+    world.go_on()
+    assert replica.log.links.journal is None and links(world.disk) == []

@@ -80,6 +80,23 @@ def test_each_named_state_is_reached() -> None:
 def test_a_segment_never_has_two_syncs_at_a_time() -> None:
     phases = {state.phase for state in find_states() if state.make_machine().is_renewing()}
     assert phases == set(Phase) - {Phase.URGENT_RUNS, Phase.BACKGROUND_RUNS}
+    # The machine may forget a sync that runs, so the syncs are counted from its events.
+    following: dict[State, list[tuple[str, object, State]]] = {}
+    for before, *transition in explore():
+        following.setdefault(before, []).append(tuple(transition))
+    unexplored = [(State(), 0)]
+    seen = set(unexplored)
+    for before, running in unexplored:
+        for event, result, after in following[before]:
+            begins = event == "begin_segment_sync" or (event == "begin_renewal" and bool(result))
+            ends = event in ("on_renewed", "on_renewal_failed") or (
+                event in ("on_synced", "on_sync_failed") and before.phase is not Phase.ENTRY_RUNS
+            )
+            reached = after, running + begins - ends
+            assert reached[1] in (0, 1), f"{event} in {before}"
+            if reached not in seen:
+                seen.add(reached)
+                unexplored.append(reached)
 
 
 def test_only_a_successful_sync_that_the_actor_has_asked_for_is_reported() -> None:
