@@ -395,7 +395,7 @@ class LeaderService:
         """Why the disk keeps this leader from taking records now; empty if it does not."""
         room = self._room.measure_free_space()
         if room.is_exhausted if self._topic in INTERNAL_TOPICS else room.is_low_on_space:
-            return room.format_disk_full_error()
+            return room.format_disk_full_error(self.log.config)
         return "a sync of the log hangs" if self.syncer.is_sync_overdue else ""
 
     @property
@@ -554,7 +554,11 @@ class LeaderService:
         """Offer to give up the leadership, but only if all followers in the ISR have disk space (L15)."""
         if self._time() >= self._warned_at + WARN_AGAIN_S:
             self._warned_at = self._time()
-            log.warning("%s refuses records: %s", self.name, self._room.measure_free_space().format_disk_full_error())
+            log.warning(
+                "%s refuses records: %s",
+                self.name,
+                self._room.measure_free_space().format_disk_full_error(self.log.config),
+            )
         if all(self._has_room.get(node) for node in self.machine.isr if node != self._node):
             self._on_full()
         self.loop.call_soon(self._free_disk_space)

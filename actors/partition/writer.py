@@ -106,7 +106,7 @@ class Writer:
                     return
             self._refusals.record_refusal((None, header.producer_id, header.producer_epoch), header.base_sequence)
         self._on_full()
-        raise errors.KafkaStorageError(self._room.format_disk_full_error())
+        raise errors.KafkaStorageError(self._room.format_disk_full_error(self._log.config))
 
     def _check_no_earlier_refusal(self, header: BatchHeader) -> None:
         """Raise ``NotEnoughReplicasError`` for a batch behind one that was refused for lack of replicas or room."""
@@ -197,7 +197,7 @@ class Writer:
         """Append batches that have their offsets. Raises ``KafkaStorageError``, and what ``append_fetched`` raises."""
         if self._room.measure_unless_plenty().free_bytes_for_producers <= 0:
             self._on_full()
-            raise errors.KafkaStorageError(self._room.format_disk_full_error())
+            raise errors.KafkaStorageError(self._room.format_disk_full_error(self._log.config))
         self._new_batches += 1
         self._new_bytes += len(batches)
         try:

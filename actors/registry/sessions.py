@@ -148,7 +148,8 @@ class Writer(RegistrySession):
         super().__init__(cluster, route)
         # All sessions of a leader epoch are on one host, whose clock never goes back.
         self._opening = m.OpenWriter(epoch=route.epoch, writer=m.REGISTRY, incarnation=int(cluster.loop.time() * 1e6))
-        self._view = LogView(cluster.data_dir / f"{SCHEMAS_TOPIC}-0", descriptors=Descriptors(cluster.system.files))
+        descriptors = Descriptors(cluster.system.files, later=cluster.start_timer)
+        self._view = LogView(cluster.data_dir / f"{SCHEMAS_TOPIC}-0", descriptors=descriptors)
         self._one_change = asyncio.Lock()
 
     async def run(self, on_loaded: Callable[[], None]) -> NoReturn:

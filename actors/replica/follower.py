@@ -375,11 +375,15 @@ class FollowerService:
 
     def _append_fetched_batches(self) -> None:
         room = self.upkeep.room.measure_unless_plenty()
-        if (room.free_bytes_for_coordinators if self._internal else room.free_bytes_for_followers) <= 0:
-            self._on_disk_full(room.format_disk_full_error())
+        free = room.free_bytes_for_coordinators if self._internal else room.free_bytes_for_followers
+        if free <= 0:
+            self._on_disk_full(room.format_disk_full_error(self.log.config))
             return
         before, epoch = self.log.end_offset, self.log.leader_epoch
         try:
+            if len(self._payload) > free and (first := next(iter(iter_headers(self._payload)), None)) is not None:
+                # A whole answer could take the room that compaction needs. The next fetch asks for the rest.
+                self._payload = self._payload[: max(free, first[1].size)]
             self.log.append_fetched(self._payload, now_ms=self._now_ms(), may_sync=False)
         except SyncNeededError:
             self._append_in_disk_job(before, epoch)

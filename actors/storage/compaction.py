@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
-from logeion.log.cleaner.compaction import compaction, is_compaction_due
+from logeion.log.cleaner.compaction import compaction, count_dirty_bytes, is_compaction_due
 from logeion.log.config import LONG_MAX
 from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
 from logeion.log.steps import Claim, Need, Steps, Syncs, Wait
+from logeion.log.writer.appender import early_roll_bytes
 from logeion.wire.errors import StorageError
 
 from ..component import Component
@@ -37,6 +38,9 @@ REPLAYED_TOPICS, REPLAYED_BYTES = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC), 1024 * 10
 SOON_S = 1.0
 # How often the backlog is measured while a compaction is under way.
 MEASURE_S = 0.5
+# On a disk that is short of room, an active segment is closed if it has this many bytes, and this share of the
+# uncompacted ones. The share keeps the files few while compaction has to wait.
+CLOSE_BYTES, CLOSE_SHARE = 32 * 1024, 1 / 16
 
 
 class Compaction(Component):
@@ -45,6 +49,7 @@ class Compaction(Component):
     Only synced segments are compacted. Compaction itself may close a segment, so it calls ``sync``, which starts a sync
     in the background. ``fatal`` gets the error if a compaction fails after it has begun to replace files: then memory
     and files disagree, and only the next start repairs that. A compaction is given up once ``room`` is used up.
+    ``plan`` is ``Room.plan_compaction``; see docs/design/compaction.md#a-disk-that-is-short-of-room.
     """
 
     def __init__(
@@ -59,10 +64,14 @@ class Compaction(Component):
         sync: Callable[[], None],
         fatal: Callable[[StorageError], object],
         room: Callable[[], int],
+        plan: Callable[[int], float] = lambda dirty_bytes: 1.0,
         map_bytes: int = LONG_MAX,
     ) -> None:
         super().__init__(loop)
         self._room = room
+        self._plan = plan
+        # Whether the last check has closed the active segment for lack of room. The next one compacts it.
+        self._has_closed = False
         self._map_bytes = map_bytes
         # Until that time, a compaction begins only with more room than this.
         self._room_needed, self._room_needed_until = 0.0, float("-inf")
@@ -101,6 +110,15 @@ class Compaction(Component):
             self._timer = self.start_timer(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.start_now)
             self._soon = False
 
+    def on_log_rolled(self) -> None:
+        """On a disk that is short of room, the closed segment cannot wait for the ordinary check."""
+        if self._timer is None or self._timer.when() <= self.loop.time() + SOON_S:
+            return
+        with suppress(StorageError):  # the check meets the error again
+            if self._plan(count_dirty_bytes(self._log)) < 1:
+                self._timer.cancel()
+                self._timer = self.start_timer(SOON_S, self.start_now)
+
     def start_now(self) -> None:
         """Start a compaction now."""
         if self._timer is not None:
@@ -115,19 +133,33 @@ class Compaction(Component):
             if self._active_segment_slows_replay() and self._room() > 0:
                 self._log.roll()
                 self._soon = True
+            dirty = count_dirty_bytes(self._log)
+            ratio = self._plan(dirty)
+            self._has_closed = not self._has_closed and self._must_close_active_segment(dirty, ratio)
+            if self._has_closed:
+                self._log.roll()
+                self._soon = True
             # A check that finds no work must not keep the log from resting.
-            if self._log.fatal_error is not None or (
-                self._may_fit_on_disk() and is_compaction_due(self._log, self._now_ms())
+            elif self._log.fatal_error is not None or (
+                self._may_fit_on_disk() and is_compaction_due(self._log, self._now_ms(), ratio)
             ):
+                self._soon |= ratio < 1
                 self._backlog.on_compaction_due(self._log.size, self.loop.time())
                 self._measure_backlog(self._log.active_segment.base, self._log.active_segment.size)
                 with Claim("a map of keys") as claim:
                     yield claim
-                    steps = compaction(self._log, self._now_ms(), map_bytes=self._map_bytes)
+                    steps = compaction(
+                        self._log,
+                        self._now_ms(),
+                        map_bytes=self._map_bytes,
+                        group_bytes=self._max_group_bytes(),
+                        dirty_ratio=ratio,
+                    )
                     yield from self._run_until_disk_full(self._run_syncs_as_disk_jobs(steps))
             else:
                 self._backlog.on_idle()
         except StorageError as error:
+            self._soon = False
             log.warning("compaction of %s: %s", self._name, error)
             if self._log.fatal_error is not None or isinstance(error, DamageError):
                 self._fatal(error)
@@ -187,6 +219,21 @@ class Compaction(Component):
     def _active_segment_slows_replay(self) -> bool:
         active = self._log.active_segment.size
         return self._is_replayed and active > max(REPLAYED_BYTES, self._log.size - active)
+
+    def _must_close_active_segment(self, dirty_bytes: int, ratio: float) -> bool:
+        of = self._log
+        return (
+            of.config.compact
+            and ratio < 1
+            and dirty_bytes > ratio * of.size
+            and of.active_segment.size >= max(CLOSE_BYTES, CLOSE_SHARE * dirty_bytes)
+            and self._room() > 0
+        )
+
+    def _max_group_bytes(self) -> int:
+        """A merged segment must fit on the disk now, and again when it is copied on a fuller disk."""
+        room = self._room()
+        return min(early_roll_bytes(self._log.config, self._log.size, room), room // 2)
 
     def _may_fit_on_disk(self) -> bool:
         return self.loop.time() >= self._room_needed_until or self._room() > self._room_needed

@@ -16,7 +16,7 @@ from logeion.log.config import LogConfig
 from logeion.log.disk import loop_guard
 from logeion.log.disk.store import DamageError, Store
 from logeion.log.formats import names
-from logeion.log.log import Log
+from logeion.log.log import Log, SyncHandle
 from logeion.log.restart.opening import crashed_while_appending, is_young, read_topic_id
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
@@ -28,10 +28,10 @@ from ..runtime.shell import TRANSIENT, Shell
 from ..runtime.specs import FollowerSpec, LeaderSpec
 from ..runtime.system import System
 from .commits import Commits
-from .epoch_sync import EpochSync
 from .open_logs import OpenLogs
 from .rounds import Rounds
 from .shared_syncs import SharedSyncs
+from .single_sync import SingleSync
 from .syncer import LogSyncer
 from .upkeep import Upkeep
 
@@ -126,7 +126,7 @@ class LogShell(Shell, Generic[S]):
     # The newest messages of Node, which may come before the log is open.
     _configs: Configure | None = None
     _slice: Slice | None = None
-    _epoch_sync: EpochSync | None = None
+    _single_sync: SingleSync | None = None
 
     def __init__(self, spec: LeaderSpec | FollowerSpec, system: System, shared: Shared) -> None:
         super().__init__(spec, system)
@@ -209,15 +209,18 @@ class LogShell(Shell, Generic[S]):
     async def _store_epoch(self, found: Log, epoch: int) -> None:
         """Share the sync that a new leader epoch may need. Raises ``StorageError``."""
         handle = found.state.draft_epoch_checkpoint(epoch)
-        if handle is None:
-            return
+        if handle is not None:
+            await self._run_shared_sync(found, handle)
+            found.state.commit_epoch_checkpoint(epoch)
+
+    async def _run_shared_sync(self, found: Log, handle: SyncHandle) -> None:
+        """Raises ``StorageError``."""
         ended = asyncio.Event()
-        sync = self._epoch_sync = EpochSync(found, handle, self.syncs, partial(run_as_actor, self.loop, ended.set))
+        sync = self._single_sync = SingleSync(found, handle, self.syncs, partial(run_as_actor, self.loop, ended.set))
         await ended.wait()
-        self._epoch_sync = None
+        self._single_sync = None
         if sync.error is not None:
             raise sync.error
-        found.state.commit_epoch_checkpoint(epoch)
 
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
@@ -290,6 +293,7 @@ class LogShell(Shell, Generic[S]):
             await drained.wait()
             self.serving.commits.close()
             if self.open_logs.closing_many and self.serving.log.size <= SMALL:
+                await self._raise_recovery_point(self.serving)
                 if self.serving.log.links.spent:
                     # A clean stop leaves no journal behind.
                     await self._sync_in_thread(self.serving.log)
@@ -299,6 +303,24 @@ class LogShell(Shell, Generic[S]):
                 await self._sync_in_thread(self.serving.log)
             self._unregister_log()
             await self._close_log_cleanly(self.serving)
+
+    async def _raise_recovery_point(self, serving: Served) -> None:
+        """For a log that gets no mark of a clean close. Raises ``StorageError``."""
+        found = serving.log
+        if not found.recovery_point_lags:
+            return
+        self._unregister_log()
+        found.request_recovery_point()
+        if (handle := found.prepare_sync(everything=True)) is None:
+            return
+        serving.stop_log_work()
+        try:
+            await self._run_shared_sync(found, handle)
+        except StorageError as error:
+            found.on_sync_failed(error)
+            raise
+        with contextlib.suppress(StorageError):  # a lower point only makes the next start slower
+            found.on_synced(handle)
 
     async def _close_log_cleanly(self, serving: Served) -> None:
         """The role answers requests until the disk job begins. Raises ``StorageError``."""
@@ -331,8 +353,8 @@ class LogShell(Shell, Generic[S]):
     def drain_after_crash(self, done: Callable[[], None]) -> None:
         """Wait for the disk job and the sync that are under way: their descriptors are in use until then."""
         self._unregister_log()
-        if self._epoch_sync is not None:
-            self._epoch_sync.drain(done)
+        if self._single_sync is not None:
+            self._single_sync.drain(done)
         elif self.serving is None:
             done()
         else:

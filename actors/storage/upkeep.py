@@ -74,6 +74,7 @@ class Upkeep:
             sync=syncer.sync_in_background,
             fatal=fatal,
             room=partial(_free_bytes_for_compaction, self.room),
+            plan=self.room.plan_compaction,
             map_bytes=system.config.memory_budget().compaction_map_bytes(max_worker_count(system.config)),
         )
         self._log = of
@@ -101,6 +102,8 @@ class Upkeep:
         self._tiers_alarm = Alarm(loop, self._check_tiers)
         # The base offset of the active segment at the last check.
         self._checked_base = -1
+        # The same at the last append to a compacted log.
+        self._rolled_base = of.active_segment.base
         # Set while large producer snapshots are written.
         self._snapshotting: Line | None = None
         of.producer_state.enable_chunked_snapshots()
@@ -116,9 +119,12 @@ class Upkeep:
             self.compaction.is_running
             or self._retaining is not None
             or self._snapshotting is not None
+            or self._syncer.sync_in_progress
             or not self._log.close_files_if_idle()
         ):
-            if self._log.links.spent or (self._log.unsynced_segments and self._log.fatal_error is None):
+            self._start_writing_snapshots()
+            has_files = bool(self._log.unsynced_segments) or self._log.durability.is_point_requested
+            if self._log.links.spent or (has_files and self._log.fatal_error is None):
                 self._syncer.sync_in_background()
             return False
         self._stop_timers()
@@ -178,13 +184,15 @@ class Upkeep:
         self._request_retention()
 
     def apply_retention_if_disk_low(self) -> None:
-        """Apply retention ahead of its time, if the disk is short of room."""
+        """Apply retention and compaction ahead of their time, if the disk is short of room."""
         if (
             self._loop.time() >= self._early_retention_at + SHORT_CHECK_S
             and self.room.measure_free_space().is_low_on_space
         ):
             self._early_retention_at = self._loop.time()
             self._request_retention()
+            if self._log.config.compact:
+                self.compaction.start_now()
 
     def queue_trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
         """``Log.delete_records_before`` as a disk job. It replaces a trim that waits."""
@@ -237,6 +245,9 @@ class Upkeep:
         synced, so that the next start is quick."""
         if self._log.producer_state.snapshots.pending:
             self._start_writing_snapshots()
+        if self._log.config.compact and self._log.active_segment.base != self._rolled_base:
+            self._rolled_base = self._log.active_segment.base
+            self.compaction.on_log_rolled()
         flush = self._log.config.flush
         if self._flush_timer is None and (flush == "interval" or (flush == "os" and self._log.unsynced_segments)):
             self._flush_if_due()

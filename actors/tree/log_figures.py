@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from ..partition.actor import PartitionShell
 from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.process.usage import process_usage
 from ..runtime.resident import Resident
-from ..storage.room import Room
+from ..storage.room import Room, format_cure
 from ..storage.shell import LogShell
 
 # How long one question may search for the ends of records. The other logs have their turn at the next question.
@@ -112,7 +113,25 @@ def _collect_warnings(residents: Collection[Resident]) -> list[str]:
     if len(stalls) > NAMED_MAX:
         stalls[NAMED_MAX:] = [f"future timestamps stall the retention of more partitions: {len(stalls) - NAMED_MAX:,}"]
     surveys = (resident.shell.index.survey for resident in residents if isinstance(resident.shell, IndexShell))
-    return stalls + _compaction_backlog_warnings(residents) + [survey.warning for survey in surveys if survey.warning]
+    compactions = _compaction_backlog_warnings(residents) + _full_disk_cures(residents)
+    return stalls + compactions + [survey.warning for survey in surveys if survey.warning]
+
+
+def _full_disk_cures(residents: Collection[Resident]) -> list[str]:
+    """What helps the largest compacted topics on a full disk: a shorter retention or a trim does not."""
+    sizes: Counter[str] = Counter()
+    cures: dict[str, str] = {}
+    for shell in (resident.shell for resident in residents if not resident.ending):
+        if not (isinstance(shell, LogShell) and shell.serves and shell.serving and shell.serving.log.config.compact):
+            continue
+        if not sizes and not shell.serving.upkeep.room.measure_free_space().is_low_on_space:
+            return []
+        topic, log = shell.spec.topic, shell.serving.log
+        sizes[topic] += log.size
+        if log.size and topic not in INTERNAL_TOPICS:
+            where = f"the compacted topic {topic} is on the full disk of node {shell.spec.node}"
+            cures[topic] = f"{where}: {format_cure(log.config)}"
+    return [cures[topic] for topic, _ in sizes.most_common() if topic in cures][:NAMED_MAX]
 
 
 def _compaction_backlog_warnings(residents: Collection[Resident]) -> list[str]:

@@ -27,7 +27,7 @@ from .disk.sync import SyncHandle
 from .formats import checkpoints, names, producer_snapshot
 from .formats.epochs import EpochCache
 from .formats.tier_state import TierState
-from .restart.durability import Durability
+from .restart.durability import IDLE_CHECKPOINT_BYTES, Durability
 from .restart.opening import Opened, lock_directory, make_directory, recover_log
 from .restart.replay import ProducerStateManager
 from .restart.snapshots import Snapshots
@@ -104,6 +104,8 @@ class Log:
         # The time that the caller last passed in: the log reads no clock itself.
         self._now_ms = now_ms
         self._last_sync_ms = 0
+        # The log's end at the last ``request_recovery_point``.
+        self._point_requested_at = -1
 
     @classmethod
     def open(
@@ -352,7 +354,7 @@ class Log:
     def would_roll_by_age(self, header: BatchHeader) -> bool:
         """Whether this batch, with the timestamp that it has now, would begin a new segment because of its time."""
         try:
-            return self._appender.is_segment_too_old_for(header, self.config)
+            return self._appender.is_segment_too_old_for(header, self.config, self._now_ms)
         except StorageError:
             return False  # the append meets the error again
 
@@ -402,7 +404,8 @@ class Log:
             self.durability.rewrite_in_doubt_range(self.segment_files)
         active = self.config.flush != "os" or bool(self.links.spent) if everything is None else everything
         end = self.end_offset if active else self.active_segment.base
-        if end <= self.durability.stored_end and not self.unsynced_segments and not (active and self.store.names_dirty):
+        has_files = bool(self.unsynced_segments) or self.durability.is_point_requested
+        if end <= self.durability.stored_end and not has_files and not (active and self.store.names_dirty):
             return None
         store = self.store
         dirty = [store.directory] if store.names_dirty else []
@@ -433,6 +436,34 @@ class Log:
             self.durability.draft_recovery_point(handle, max(handle.end, self.durability.stored_end))
         except StorageError as error:
             self.store.record_warning(str(error))  # a lower point only makes the next start slower
+
+    @property
+    def recovery_point_lags(self) -> bool:
+        """Whether a start after a new mount would read much of the active segment.
+
+        A request that has failed, as on a full disk, is not repeated until the log has changed.
+        """
+        active, point = self.active_segment, self.durability.recovery_point
+        if active.size <= IDLE_CHECKPOINT_BYTES or self._point_requested_at == self.end_offset:
+            return False
+        if self.fatal_error is not None:
+            return False
+        if point <= active.base or active.indexed is None:
+            return True
+        try:
+            return point < self.end_offset and active.size - active.index_floor_position(point) > IDLE_CHECKPOINT_BYTES
+        except StorageError:
+            return False
+
+    def request_recovery_point(self) -> None:
+        """Let the next sync bring a recovery point, with a producer snapshot there. Raises ``StorageError``."""
+        self.lock.ensure_log_open()
+        self._point_requested_at = self.end_offset
+        self.durability.request_recovery_point()
+        try:
+            self.producer_state.write_snapshot(self.end_offset)
+        except StorageError as error:
+            self.store.record_warning(str(error))  # a start then replays from an earlier snapshot
 
     def advance_recovery_point(self) -> None:
         """Raise the recovery point over all that is synced, here and now. Raises ``StorageError``."""
@@ -476,14 +507,18 @@ class Log:
 
     def close_files_if_idle(self) -> bool:
         """Close all files, and give up the lock until the next use. Returns False if the log was used since the last
-        call, or if something waits for a sync."""
+        call, or if something waits for a sync. That may be the recovery point, which this call asks for."""
         if self.lock.test_and_clear_used():
             return False
         self.links.leave_and_clean_up()
+        # A log at rest gets no mark of a clean close. With flush=os it has unsynced records, and so it gets one.
+        if self.config.flush != "os" and not self.is_suspended and self.recovery_point_lags:
+            self.request_recovery_point()
         # An error of the device is told to open files only, so nothing may wait for a sync.
         waits = (
             self.unsynced_segments
             or self.links.spent
+            or self.durability.is_point_requested
             or (self.config.flush != "os" and self.synced_end_offset != self.end_offset)
         )
         if waits or self.is_suspended or self.fatal_error is not None:

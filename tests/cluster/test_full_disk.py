@@ -25,7 +25,7 @@ from tests.harness.broker import running_broker
 from tests.harness.cluster import running_cluster
 from tests.harness.command import run_logeion
 from tests.harness.histories import create_topic
-from tests.harness.in_process import values
+from tests.harness.in_process import records, run, values
 from tests.harness.polling import until
 from tests.harness.tools import missing, require_root, require_tool
 
@@ -271,3 +271,64 @@ def test_a_full_follower_obeys_a_deletion_and_catches_up(tmp_path: Path) -> None
         (answer,) = clients.admin.delete_records([TopicPartition("logs", 0, 90)]).values()
         answer.result(WAIT_S)
         cluster.wait_healthy(WAIT_S)
+
+
+def overwrite(bootstrap: str, turns: range, partitions: int, keys: int = 4) -> Producer:
+    """Offer each key of each partition a value of 10 kB that names its turn."""
+    producer = Producer({"bootstrap.servers": bootstrap, "log_level": 0, "enable.idempotence": True})
+    for turn in turns:
+        for number in range(partitions * keys):
+            producer.produce("prices", b"%10000d" % turn, b"%d" % number, partition=number % partitions)
+    return producer
+
+
+def last_turns(bootstrap: str, partitions: int) -> list[int]:
+    table = {
+        record.key: record.value
+        for partition in range(partitions)
+        for record in records(bootstrap, "prices", partition)
+    }
+    return [int(value) for value in table.values()]
+
+
+@pytest.mark.release
+def test_overwritten_records_fill_no_disk_though_no_partition_has_a_large_segment(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", "tmpfs") as _, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "prices", 40, 1, {"cleanup.policy": "compact"})
+        for turn in range(0, 24, 4):
+            assert overwrite(broker.bootstrap, range(turn, turn + 4), 40).flush(WAIT_S) == 0
+        assert last_turns(broker.bootstrap, 40) == [23] * 160
+
+
+def test_health_names_the_cure_for_a_compacted_topic_that_has_filled_the_disk(tmp_path: Path) -> None:
+    # One segment fills the disk, as with 0.4.0.
+    configs = {"cleanup.policy": "compact", "segment.bytes": str(1 << 29), "min.compaction.lag.ms": "3600000"}
+    with small_disk(tmp_path / "data", "tmpfs") as _, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "prices", 1, 1, configs)
+        producer = overwrite(broker.bootstrap, range(1000), 1)
+
+        def health() -> str:
+            return " ".join(run_logeion("cluster", "health", "-b", broker.bootstrap).stdout.split())
+
+        until(lambda: "lower its min.compaction.lag.ms, enlarge the disk" in health(), WAIT_S, health)
+        run("topic", "config", "prices", "--set", "min.compaction.lag.ms=0", "-b", broker.bootstrap)
+        assert producer.flush(WAIT_S) == 0
+        assert last_turns(broker.bootstrap, 1) == [999] * 4
+
+
+@pytest.mark.release
+def test_a_follower_with_a_small_disk_compacts_and_gets_in_sync(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data/node-3", "tmpfs") as _, running_cluster(tmp_path) as cluster:
+        create_topic(cluster.bootstrap, "prices", 3, 3, {"cleanup.policy": "compact,delete"})
+        assert overwrite(cluster.bootstrap, range(800), 3).flush(WAIT_S) == 0
+        cluster.wait_healthy(WAIT_S)
+        assert last_turns(cluster.bootstrap, 3) == [799] * 12
+
+
+@pytest.mark.release
+def test_a_log_whose_live_records_take_most_of_the_disk_is_compacted_in_pieces(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", "tmpfs", 128) as _, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "prices", 1, 1, {"cleanup.policy": "compact"})
+        for turn in range(3):
+            assert overwrite(broker.bootstrap, range(turn, turn + 1), 1, keys=8_000).flush(WAIT_S) == 0
+        assert last_turns(broker.bootstrap, 1) == [2] * 8_000

@@ -38,11 +38,14 @@ _GROUP_MAX = 100
 QUIET_MS = 15_000
 
 
-def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[None]:
+def compaction(
+    log: Log, now_ms: int, *, map_bytes: int = LONG_MAX, group_bytes: int = LONG_MAX, dirty_ratio: float = 1.0
+) -> Steps[None]:
     """Compaction in short steps; between the steps the log may append, roll and be read.
 
     A truncation, a reset or retention between two steps ends the compaction early. ``map_bytes`` limits the map of
-    keys. Raises ``StorageError``.
+    keys, and ``group_bytes`` the segments that are merged into one. ``dirty_ratio`` counts if it is below
+    ``min.cleanable.dirty.ratio``. Raises ``StorageError``.
     """
     log.lock.ensure_log_open()
     if not _is_compaction_enabled(log):
@@ -55,7 +58,7 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
         if not _is_compaction_enabled(log):
             return
     candidates = _cleanable_segments(log, now_ms, log.durability.recovery_point)
-    if not _is_worth_compacting(log, candidates, now_ms):
+    if not _is_worth_compacting(log, candidates, now_ms, dirty_ratio):
         return
     generation, start, first = log.segments_generation, log.start_offset, candidates[0].base
     end = log.segment_files.end_offset_of(candidates[-1])
@@ -64,7 +67,7 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
     if (found := _segments_between(log, begin, end)[0].locate_batch(begin)) is not None:
         begin = min(begin, found[1].base_offset)
     keys = min(log.config.compaction_keys, map_bytes // KEY_BYTES)
-    with closing(_run_compaction_rounds(log, begin, end, keys, now_ms)) as steps:
+    with closing(_run_compaction_rounds(log, begin, end, keys, group_bytes, now_ms)) as steps:
         for need in steps:
             yield need
             if (
@@ -80,7 +83,7 @@ def _is_compaction_enabled(log: Log) -> bool:
     return log.config.compact and not log.tier.is_enabled
 
 
-def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[None]:
+def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, group_bytes: int, now_ms: int) -> Steps[None]:
     while begin < end:
         transactions = CompactedTransactions()
         for aborted in log.aborted_transactions.read_aborts_from(0):
@@ -95,7 +98,7 @@ def _run_compaction_rounds(log: Log, begin: int, end: int, keys: int, now_ms: in
             yield Syncs()
             gaps.allow_gaps_below(log.store, stop, log.end_offset)
             yield None
-            for group in _group_segments_by_size(log, segments):
+            for group in _group_segments_by_size(log, segments, min(group_bytes, log.config.segment_bytes)):
                 cleaner = Cleaner(log, group, latest, transactions, now_ms, stop)
                 try:
                     yield from cleaner.run()
@@ -115,14 +118,20 @@ def _segments_between(log: Log, begin: int, end: int) -> list[Segment]:
     return list(log.segments.values()[max(log.segments.bisect_right(begin) - 1, 0) : log.segments.bisect_left(end)])
 
 
-def is_compaction_due(log: Log, now_ms: int) -> bool:
+def count_dirty_bytes(log: Log) -> int:
+    """The size of the segments that no compaction has finished, with the active one. Raises ``StorageError``."""
+    cleaned = cleaner_checkpoint.read_cleaned_offset(log.store)
+    return sum(segment.size for segment in _segments_between(log, cleaned, log.end_offset))
+
+
+def is_compaction_due(log: Log, now_ms: int, dirty_ratio: float = 1.0) -> bool:
     """Whether a compaction would have work. A log at rest stays at rest. Raises ``StorageError``."""
     if not log.config.compact:
         return False
     if _is_roll_overdue(log, now_ms):
         return True
     candidates = _cleanable_segments(log, now_ms, max(log.durability.stored_end, log.durability.recovery_point))
-    return _is_worth_compacting(log, candidates, now_ms)
+    return _is_worth_compacting(log, candidates, now_ms, dirty_ratio)
 
 
 def roll_if_overdue(log: Log, now_ms: int) -> bool:
@@ -145,8 +154,7 @@ def _is_roll_overdue(log: Log, now_ms: int) -> bool:
     written = active.modified_ms()
     if now_ms - written <= min(limit, QUIET_MS):
         return False
-    began = active.first_batch_max_timestamp()
-    return now_ms - (began if began >= 0 else written) > limit
+    return now_ms - active.began_ms() > limit
 
 
 def _cleanable_segments(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
@@ -167,7 +175,7 @@ def _cleanable_segments(log: Log, now_ms: int, recovery_point: int) -> list[Segm
     return found
 
 
-def _is_worth_compacting(log: Log, candidates: list[Segment], now_ms: int) -> bool:
+def _is_worth_compacting(log: Log, candidates: list[Segment], now_ms: int, dirty_ratio: float) -> bool:
     if not candidates:
         return False
     dirty = _segments_between(
@@ -177,21 +185,21 @@ def _is_worth_compacting(log: Log, candidates: list[Segment], now_ms: int) -> bo
         return False
     total = sum(segment.size for segment in candidates)
     share = sum(segment.size for segment in dirty) / total if total else 0.0
-    if share > log.config.min_cleanable_dirty_ratio or share == 1.0:
+    if share > min(dirty_ratio, log.config.min_cleanable_dirty_ratio) or share == 1.0:
         return True
     if log.config.max_compaction_lag_ms == LONG_MAX:
         return False
-    first = min((began for segment in dirty if (began := segment.first_batch_max_timestamp()) >= 0), default=now_ms)
+    first = min((segment.began_ms() for segment in dirty if segment.size), default=now_ms)
     return now_ms - first > log.config.max_compaction_lag_ms
 
 
-def _group_segments_by_size(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
+def _group_segments_by_size(log: Log, segments: list[Segment], most_bytes: int) -> Iterator[list[Segment]]:
     """Groups of neighbouring segments that fit into one segment together."""
     group: list[Segment] = []
     for segment in segments:
         fits = (
             0 < len(group) < _GROUP_MAX
-            and sum(segment.size for segment in group) + segment.size <= log.config.segment_bytes
+            and sum(segment.size for segment in group) + segment.size <= most_bytes
             and log.segment_files.end_offset_of(segment) - group[0].base <= indexes.MAX_RELATIVE
         )
         if group and not fits:

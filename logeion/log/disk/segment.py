@@ -20,7 +20,7 @@ from logeion.wire.native import mypyc_attr
 
 from ..formats import index as indexes
 from ..formats.checkpoints import Indexed
-from ..formats.names import INDEX, LOG, SEGMENT_FILES, TIME_INDEX, segment_stem
+from ..formats.names import INDEX, LOG, METADATA, SEGMENT_FILES, SNAPSHOT, TIME_INDEX, segment_stem
 from .files import Data
 from .store import DamageError, Store, wrap_os_error
 from .walk import Walk
@@ -54,6 +54,7 @@ class Segment:
         "abort_count",
         "base",
         "fd",
+        "first_write_ms",
         "index_count",
         "index_fd",
         "indexed",
@@ -84,6 +85,8 @@ class Segment:
         self.indexed_time: int = -1
         # The entries that the last recovery point has described. The next one continues their CRCs.
         self.indexed: Indexed | None = None
+        # When this process wrote the first batch; -1 if it has not.
+        self.first_write_ms: int = -1
         self._first_timestamp: int | None = None
         self._newest: tuple[int, int] | None = None
 
@@ -241,10 +244,27 @@ class Segment:
     def modified_ms(self) -> int:
         """When the log file was last written to; compaction gives its new segment the time of the old ones."""
         with self.open_for_reading() as fd:
-            try:
-                return self.store.files.modified_ms(fd)
-            except OSError as error:
-                raise wrap_os_error(error, "look at", self.store.file_path(self.name + LOG)) from error
+            return self._read_modified_ms(fd, self.name + LOG)
+
+    def _read_modified_ms(self, fd: int, name: str) -> int:
+        try:
+            return self.store.files.modified_ms(fd)
+        except OSError as error:
+            raise wrap_os_error(error, "look at", self.store.file_path(name)) from error
+
+    def began_ms(self) -> int:
+        """The time from which the age counts: that of the first batch, or of its write if it has no timestamp."""
+        timestamp = self.first_batch_max_timestamp()
+        if timestamp >= 0:
+            return timestamp
+        if self.first_write_ms < 0:
+            # An earlier process began the segment, and wrote this file then. Restarts must not keep the segment young.
+            name = self.name + SNAPSHOT if self.base else METADATA
+            began = self.modified_ms()
+            with suppress(StorageError), self.store.open_for_reading(name) as fd:
+                began = min(began, self._read_modified_ms(fd, name))
+            self.first_write_ms = began
+        return self.first_write_ms
 
     def retention_timestamp_ms(self) -> int:
         """The time from which retention and compaction count: the newest timestamp, or the last write without one."""
@@ -252,7 +272,7 @@ class Segment:
         return newest if newest >= 0 else self.modified_ms()
 
     def first_batch_max_timestamp(self) -> int:
-        """The newest timestamp of the first batch, from which a segment's age counts; -1 when it is empty."""
+        """The newest timestamp of the first batch; -1 when the segment is empty."""
         if self._first_timestamp is None:
             for _position, header in self.walk_batches(0):
                 self._first_timestamp = header.max_timestamp
@@ -449,8 +469,7 @@ class Segment:
             self.time_fd, TIME_INDEX, indexes.TIME_ENTRY, self.time_count, relative, 1
         )
         self._newest, self.indexed_time = None, -1
-        if self.indexed is not None and self.indexed.offsets > self.index_count:
-            self.indexed = None
+        self.indexed = None
         if not position:
             self._first_timestamp = None
 

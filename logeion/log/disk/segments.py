@@ -172,7 +172,10 @@ class Segments:
         self.active.truncate(position, last_offset)
 
     def replace_segments(self, group: Sequence[Segment], new: Segment) -> None:
-        """Let ``new`` stand for a group of neighbours whose files it has replaced."""
+        """Let ``new`` stand for a group of neighbours whose files it has replaced.
+
+        The files that are left of the group go at once, because the next copy may need their space.
+        """
         for segment in group:
             segment.close()
             self.size -= segment.size
@@ -180,13 +183,15 @@ class Segments:
         self.by_base[new.base] = new
         self.size += new.size
         for segment in group[1:]:
-            self._mark_files_deleted(segment)
+            self._mark_files_deleted(segment, at_once=True)
 
     # Files put aside
 
-    def _mark_files_deleted(self, segment: Segment) -> None:
+    def _mark_files_deleted(self, segment: Segment, *, at_once: bool = False) -> None:
         for suffix in names.SEGMENT_FILES:
-            if self.store.rename_with_suffix(segment.name + suffix, names.DELETED):
+            if at_once:
+                self.store.unlink(segment.name + suffix)
+            elif self.store.rename_with_suffix(segment.name + suffix, names.DELETED):
                 self.schedule_file_deletion(segment.name + suffix + names.DELETED)
         if segment.abort_count is not None:
             # A power cut must not bring records back without the entries that say they were aborted.

@@ -31,6 +31,8 @@ from .point_plan import PointPlan
 
 # The log grows by about this much between two recovery points. A start has to read what was appended after the last.
 CHECKPOINT_BYTES = 64 * 1024 * 1024
+# A log that rests or stops gets a recovery point if a start would read more than this. Less is not worth the syncs.
+IDLE_CHECKPOINT_BYTES = 64 * 1024
 # ``synced-end`` is updated each time the log has grown by this many bytes; an update costs 10 µs. After a crash, a
 # start writes at most this much again, besides what was in flight or in a journal.
 SAVE_BYTES = 64 * 1024
@@ -81,6 +83,8 @@ class Durability:
         self._next_point: tuple[SyncHandle, int, PointPlan] | None = None
         self.unsynced_records: int = 0
         self._since_point = 0
+        # Whether the next sync brings a recovery point, even if it has no record to sync.
+        self.is_point_requested: bool = False
         # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
         self._since_saved = 0 if self.doubt is None else SAVE_BYTES
 
@@ -122,13 +126,17 @@ class Durability:
 
     @property
     def recovery_point_is_due(self) -> bool:
-        """Whether the log has grown enough for the next recovery point."""
-        return self._since_point >= CHECKPOINT_BYTES
+        """Whether the log has grown enough for the next recovery point, or has asked for it."""
+        return self._since_point >= CHECKPOINT_BYTES or self.is_point_requested
+
+    def request_recovery_point(self) -> None:
+        """Let the next sync bring a recovery point."""
+        self.is_point_requested = True
 
     def draft_recovery_point(self, handle: SyncHandle, offset: int) -> None:
         """Write the next recovery point under a temporary name, and add it to this sync. Raises ``StorageError``."""
         store = self._store
-        self._next_point, self._since_point = None, 0
+        self._next_point, self._since_point, self.is_point_requested = None, 0, False
         for name in sorted(self._loose):
             # The same bytes again: the file's pages may look clean after a failed sync.
             if data := store.read_small_file(name, 1 << 24):

@@ -38,7 +38,17 @@ _INDEX_ENTRY_BYTES: Final[int] = OFFSET_ENTRY.size
 EARLY_ROLL_BYTES: Final[int] = 1 << 20
 _FREE_SPACE_PARTS: Final[int] = 256
 _LOG_PARTS: Final[int] = 16
+# Compaction copies a segment, and on a full disk it has only a part of the reserve for that.
+_COMPACTED_LOG_PARTS: Final[int] = 64
 _DEFAULT_SEGMENT_BYTES: Final[int] = LogConfig().segment_bytes
+
+
+def early_roll_bytes(config: LogConfig, log_bytes: int, free_bytes: int) -> int:
+    """The size from which a segment is too large for its disk. An operator's own ``segment.bytes`` always holds."""
+    if config.segment_bytes != _DEFAULT_SEGMENT_BYTES or not (config.delete or config.compact):
+        return config.segment_bytes
+    parts = _COMPACTED_LOG_PARTS if config.compact else _LOG_PARTS
+    return max(EARLY_ROLL_BYTES, log_bytes // parts, free_bytes // _FREE_SPACE_PARTS)
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -158,7 +168,7 @@ class Appender:
                 results.append(AppendInfo(duplicate.first_offset, duplicate.last_offset, -1, True))
                 continue
             try:
-                if self._must_roll(run, header, config):
+                if self._must_roll(run, header, config, now_ms):
                     self._write_batches(run, config, now_ms)
                     self.roll()
                     run = _Run(0, segments.end)
@@ -225,7 +235,7 @@ class Appender:
         run = _Run(segments.active.size, segments.end)
         try:
             for at, header in headers:
-                if self._must_roll(run, header, config):
+                if self._must_roll(run, header, config, now_ms):
                     self._write_fetched_batches(run, config, now_ms)
                     # A new segment begins at the log's end, even if compaction left a gap there: after a host crash a
                     # gap between segments means lost data.
@@ -258,6 +268,8 @@ class Appender:
             return
         segments, producer_state = self._segments, self._producer_state
         records = run.next_offset - segments.end
+        if not segments.active.size:
+            segments.active.first_write_ms = now_ms
         if len(run.buffers) > 1 and run.position - segments.active.size <= COPIED_BYTES:
             # One copy costs less than a write of several pieces. The journal's entry uses the same copy.
             run.buffers = [b"".join(run.buffers)]
@@ -304,7 +316,7 @@ class Appender:
         self._segments.start_next_segment(begin)
         self._links.leave_journal()
 
-    def _must_roll(self, run: _Run, header: BatchHeader, config: LogConfig) -> bool:
+    def _must_roll(self, run: _Run, header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
         """Whether this batch, after those of the run, belongs into a new segment: size, age, or a full index."""
         segment = self._segments.active
         if not segment.size and not run.placed:
@@ -320,25 +332,27 @@ class Appender:
         size = run.position + header.size
         if size // EARLY_ROLL_BYTES != run.position // EARLY_ROLL_BYTES and self._is_too_large_for_disk(size, config):
             return True
-        return self.is_segment_too_old_for(header, config)
+        return self.is_segment_too_old_for(header, config, now_ms)
 
     def _is_too_large_for_disk(self, size: int, config: LogConfig) -> bool:
-        """Whether a segment of this size would keep retention from freeing the disk when that is full."""
+        """Whether a segment of this size would keep retention or compaction from freeing a full disk."""
         segments = self._segments
-        if not config.delete or config.segment_bytes != _DEFAULT_SEGMENT_BYTES or size * _LOG_PARTS < segments.size:
+        if size < early_roll_bytes(config, segments.size, 0):
             return False
         try:
             free = segments.store.files.free_and_total_bytes(segments.store.directory)[0]
         except OSError:
             return False
         # The roll itself needs space. A file system that tells no size has none free.
-        return EARLY_ROLL_BYTES < free < size * _FREE_SPACE_PARTS
+        return free > EARLY_ROLL_BYTES and size >= early_roll_bytes(config, segments.size, free)
 
-    def is_segment_too_old_for(self, header: BatchHeader, config: LogConfig) -> bool:
+    def is_segment_too_old_for(self, header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
         """Whether the active segment is too old to take this batch. Raises ``StorageError``."""
         segment = self._segments.active
-        began = segment.first_batch_max_timestamp() if segment.size else -1
-        return began >= 0 and header.max_timestamp - began > self._max_segment_age_ms(config)
+        if not segment.size:
+            return False
+        made_ms = header.max_timestamp if header.max_timestamp >= 0 else now_ms
+        return made_ms - segment.began_ms() > self._max_segment_age_ms(config)
 
     def _max_segment_age_ms(self, config: LogConfig) -> int:
         """How long the active segment may grow: ``segment.ms``, or a compacted topic's ``max.compaction.lag.ms``.

@@ -17,8 +17,8 @@ from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.resident import KILLED
 from logeion.actors.runtime.system import System
 from logeion.actors.storage import shell
-from logeion.actors.storage.epoch_sync import EpochSync
 from logeion.actors.storage.journal_syncs import MAX_AGE_S
+from logeion.actors.storage.single_sync import SingleSync
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.formats import names
@@ -72,7 +72,7 @@ def test_old_logs_open_and_begin_their_epochs_with_one_sync_in_all() -> None:
     )
     logs = [reopen(world.disk, replica) for replica in served]
     for log in logs:
-        EpochSync(log, log.state.draft_epoch_checkpoint(7), world.syncs, partial(log.state.commit_epoch_checkpoint, 7))
+        SingleSync(log, log.state.draft_epoch_checkpoint(7), world.syncs, partial(log.state.commit_epoch_checkpoint, 7))
     check_power_cuts(world, served[0], RECORDS, [(0, 0)])
     world.go_on()
     for log in logs:

@@ -143,6 +143,15 @@ async def test_a_compaction_that_runs_out_of_room_removes_its_files_and_waits_fo
     log.close()
 
 
+def test_the_fuller_the_disk_the_sooner_a_log_is_compacted_and_some_room_is_always_left_for_that() -> None:
+    system = System(Mock())
+    system.files, room = Told(), Room(system, "logs-0")
+    ratios = []
+    for system.files.free, dirty in (9 * SETTING, MIB), (9 * SETTING, 3 * SETTING), (4 * SETTING, MIB), (MIB, MIB):
+        ratios.append(room.plan_compaction(dirty))
+    assert ratios == [1, 1 / 16, 1 / 16, 0] and room.free_bytes_for_compaction == 3 * MIB // 4
+
+
 @pytest.mark.parametrize("allocates", [True, False])
 @pytest.mark.parametrize("workers", [1, 3, 16])
 def test_the_reserve_file_has_blocks_for_all_journals_also_in_a_sparse_copy(

@@ -7,6 +7,7 @@ import random
 from msgspec.structs import replace
 
 from logeion.actors.storage import journal_syncs, sync_machine
+from logeion.log import log
 from logeion.log.disk import loop_guard
 from logeion.log.formats import producer_snapshot
 from logeion.log.restart import durability, snapshots
@@ -55,6 +56,7 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
     found: list[tuple[object, str, object]] = [(loop_guard, "report_concurrent_log_use", refuse_race)]
     if size := settings.checkpoint_bytes:
         found += [(durability, "CHECKPOINT_BYTES", size), (durability, "SAVE_BYTES", size // 4)]
+        found += [(log, "IDLE_CHECKPOINT_BYTES", size // 4)]
         found += [(snapshots, "CHECKPOINT_BATCHES", 8), (producer_snapshot, "PIECE_PRODUCERS", 1)]
     if settings.journal_s:
         found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]

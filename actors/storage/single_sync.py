@@ -1,4 +1,4 @@
-"""The sync of a new leader's epoch file, shared with other logs (docs/design/storage.md#a-restarted-worker)."""
+"""One shared sync of a log without a syncer: of a new leader's epoch file, or of the recovery point at a stop."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from logeion.wire.errors import StorageError
 from .shared_syncs import Job, SharedSyncs
 
 
-class EpochSync:
-    """Queues the handle of ``StateFiles.draft_epoch_checkpoint``. After ``on_ended``, ``error`` is the result."""
+class SingleSync:
+    """Queues the handle. After ``on_ended``, ``error`` is the result."""
 
     def __init__(self, log: Log, handle: SyncHandle, syncs: SharedSyncs, on_ended: Callable[[], object]) -> None:
         self.device: int = log.store.files.device_and_inode(log.active_segment.fd)[0]
