@@ -15,6 +15,7 @@ from logeion.wire.errors import BrokerIdNotRegisteredError
 
 from ..messages import RegisterNode, ReplicasDown
 from ..metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
+from ..metadata.reach import unreachable_nodes
 from . import elections
 
 # What a new incarnation finds of its predecessor's logs: all of them, all but what was not synced, nothing.
@@ -180,5 +181,19 @@ def apply_log_reports(image: MetadataImage, request: ReplicasDown) -> list[Parti
         if state is None or (report.leader_epoch, report.broker_epoch) != (state.leader_epoch, request.broker_epoch):
             continue
         if state.needs_log_comparison and not state.has_reported_log_end(request.node):
-            changes.append(elections.change_partition(image, state, rules(state.topic_id), reported=[report.log]))
+            barred = _members_that_wait(image, state, rules(state.topic_id), request.node)
+            changes.append(
+                elections.change_partition(image, state, rules(state.topic_id), reported=[report.log], barred=barred)
+            )
     return [after for after in changes if after is not None]
+
+
+def _members_that_wait(
+    image: MetadataImage, state: PartitionChanged, rules: elections.Rules, reporter: int
+) -> list[int]:
+    """The unreachable members of the ELR, while a further report may show that another member can lead."""
+    running = [node for node in state.elr if image.is_eligible_for_isr(node)]
+    awaited = any(node != reporter and not state.has_reported_log_end(node) for node in running)
+    if rules.unclean or rules.min_isr < 2 or not awaited:
+        return []
+    return [node for node in unreachable_nodes(image) if node in running]

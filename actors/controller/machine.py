@@ -54,6 +54,7 @@ from . import (
     voters,
 )
 from .dns_caches import DnsCaches
+from .reach import Handovers
 from .sessions import Sessions
 from .stops import Stops
 
@@ -126,6 +127,7 @@ class ControllerMachine:
         self._sessions = Sessions(settings.session_s)
         self._stops = Stops(settings.together_s)
         self._dns = DnsCaches(settings.dns_cache_s)
+        self._handovers = Handovers()
         self._rebalance_at: float | None = None
         # How far each node has read the metadata log, and when it said so.
         self.followed: dict[int, tuple[int, float]] = {}
@@ -149,6 +151,7 @@ class ControllerMachine:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
         self._sessions.begin(self.image.brokers, now, silent)
         self.followed.clear()
+        self._handovers.on_leading(self.image, now)
         # The log does not say when a node has started.
         self._dns.record_node_starts(self.image.brokers, now)
         self._rebalance_at = now + self.settings.rebalance_s
@@ -164,20 +167,22 @@ class ControllerMachine:
 
     def deadline(self, now: float) -> float:
         """When ``tick`` is due, at the latest."""
-        due = self._sessions.deadline(self._unfenced_nodes(), now)
+        due = min(self._sessions.deadline(self._unfenced_nodes(), now), self._handovers.due)
         return due if self._rebalance_at is None or not self.settings.rebalance_s else min(due, self._rebalance_at)
 
     def tick(self, now: float, slack_s: float = 0.0) -> list[MetadataRecord]:
-        """Fence the nodes whose session has ended, and move leaders back to preferred replicas when that is due."""
+        """Fence the nodes whose session has ended, replace unreachable leaders, and move leaders back when due."""
         records: list[MetadataRecord] = []
         self._sessions.slack_s = slack_s
         lapsed = self._sessions.find_expired_nodes(self._unfenced_nodes(), now)
         if lapsed:
             records += self._fence_nodes(lapsed)
+        if now >= self._handovers.due:
+            records += self._apply_records(self._handovers.change_leaders(self.image, now))
         if self._rebalance_at is None:
             self._rebalance_at = now + self.settings.rebalance_s
         if self.settings.rebalance_s and now >= self._rebalance_at:
-            avoided = self._dns.nodes_with_stale_dns(self.image, now)
+            avoided = self._avoided_nodes(now)
             moved = list(islice(reassignments.elect_preferred_leaders(self.image, avoided), REBALANCED_AT_ONCE))
             records += self._apply_records(moved)
             again = len(moved) == REBALANCED_AT_ONCE
@@ -232,7 +237,7 @@ class ControllerMachine:
                 case m.UpdateFeatures():
                     return self._update_features(request)
                 case m.UnregisterNode():
-                    return self._unregister_broker(request)
+                    return self._unregister_broker(request, now)
                 case _:
                     assert_never(request)
         except errors.KafkaError as error:
@@ -258,6 +263,19 @@ class ControllerMachine:
     def _unfenced_nodes(self) -> list[int]:
         """The nodes that are expected to send heartbeats."""
         return [node for node in self.image.brokers if node not in self.image.fenced]
+
+    def _avoided_nodes(self, now: float) -> list[int]:
+        """The nodes that get no leaders back, and are the last choice for those of a node that stops."""
+        doubted = self._handovers.doubted_nodes(self.image)
+        return [node for node in self._dns.nodes_with_stale_dns(self.image, now) if node not in doubted] + doubted
+
+    def _record_reach(self, node: int, report: m.Reach | None, now: float) -> list[MetadataRecord]:
+        heard = [
+            other
+            for other in (report.unreachable if report else ())
+            if other in self.followed and now < self.followed[other][1] + self.settings.session_s
+        ]
+        return self._apply_records(self._handovers.record_report(self.image, node, report, heard, now))
 
     def _check_broker_epoch(self, node: int, broker_epoch: int) -> BrokerRegistered:
         broker = self.image.brokers.get(node)
@@ -329,13 +347,14 @@ class ControllerMachine:
         self._sessions.returning.clear()
         return self._apply_records(brokers.fence_nodes(self.image, lapsed + returning))
 
-    def _unregister_broker(self, request: m.UnregisterNode) -> Decision:
+    def _unregister_broker(self, request: m.UnregisterNode, now: float) -> Decision:
         image, node = self.image, request.node
         records = losses.metadata_fork_losses(image, node) if request.forked else []
         if node in image.brokers or not request.forked:
             records += brokers.unregister_node(image, node)
         records = self._apply_records(records)
         records += self._apply_records(safety.record_node_settings(image, node, {}))
+        records += self._record_reach(node, None, now)
         return Decision(records, m.Recorded(committed=self.next_offset))
 
     def _unfence_node(self, node: int) -> list[MetadataRecord]:
@@ -352,6 +371,7 @@ class ControllerMachine:
         records = (
             self._apply_records(safety.record_node_settings(image, node, request.safety)) if request.safety else []
         )
+        records += self._record_reach(node, request.reach, now)
         if not request.stopping:
             self._stops.withdraw_stop_request(node, broker.broker_epoch)
             if (node in image.fenced and request.applied > broker.broker_epoch) or node in image.shutting_down:
@@ -361,9 +381,7 @@ class ControllerMachine:
             records += self._apply_records(
                 brokers.broker_status_record(image, other, shutting_down=True) for other in leaving
             )
-            records += self._apply_records(
-                brokers.hand_over_partitions(image, leaving, self._dns.nodes_with_stale_dns(image, now))
-            )
+            records += self._apply_records(brokers.hand_over_partitions(image, leaving, self._avoided_nodes(now)))
         stopping = request.stopping and brokers.may_stop(image, node)
         return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
 
@@ -409,7 +427,7 @@ class ControllerMachine:
     def _elect_leaders(self, request: m.ElectLeaders) -> Decision:
         """Elect leaders. A request for all partitions is answered only for those that needed it, as in Kafka."""
         image = self.image
-        wanted = request.partitions
+        wanted, doubted = request.partitions, self._handovers.doubted_nodes(image)
         if wanted is None:
             wanted = [
                 m.PartitionToElect(topic=topic.name, partition=state.partition)
@@ -420,7 +438,7 @@ class ControllerMachine:
 
         def elect_partition_leader(at: int) -> PartitionChanged:
             state = reassignments.require_partition(image, wanted[at].topic, wanted[at].partition)
-            return reassignments.elect_leader(image, state, unclean=request.unclean)
+            return reassignments.elect_leader(image, state, unclean=request.unclean, doubted=doubted)
 
         return self._decide_per_partition(
             [(partition.topic, partition.partition) for partition in wanted], elect_partition_leader

@@ -36,6 +36,7 @@ from ..messages.quorum import (
     Proposal,
     Propose,
     RemoveVoter,
+    Resign,
     Snapshot,
     VoterId,
 )
@@ -61,6 +62,7 @@ from .raft.effects import Effects
 from .raft.machine import Raft
 from .raft.roles import LONG_AGO, Follower, Leader
 from .raft.state import RaftSettings, Stored
+from .reach import should_quorum_leader_resign
 
 # Limit for the requests that are decided together, and so share one write and one sync.
 DECIDED_AT_ONCE = 1_000
@@ -70,6 +72,8 @@ ASKED_MAX = 5_000
 LEADERLESS_S, AGAIN_S = 5.0, 0.05
 # For how long a report that a node does not run still counts when this controller is elected.
 GONE_KEPT_S = 3.0
+# When an unreachable leader resigns again, if no other voter has led meanwhile: perhaps no other can win.
+RESIGN_AGAIN_S = 30.0
 # An entry travels in one message, whose length is bounded.
 ENTRY_BYTES_MAX = 8 * 1024 * 1024
 NOWHERE = float("inf")
@@ -148,6 +152,7 @@ class Member:
         self._change: _Change | None = None
         # Nodes that were found not to run, and when.
         self._gone: dict[int, float] = {}
+        self._resigned_at = LONG_AGO
         self._since_snapshot = 0
         self._snapshot_before = 0
 
@@ -287,12 +292,19 @@ class Member:
 
     def _on_timer(self, now: float, acts: Acts) -> None:
         raft = self.raft
-        if raft is not None and raft.deadline <= now:
+        if raft is not None and self._should_resign(raft, now):
+            self._resigned_at = now
+            self._step_raft(Resign(), now, acts)
+        elif raft is not None and raft.deadline <= now:
             self._step_raft(Elapsed(), now, acts)
         elif self._can_become_active_controller():
             self._become_active_controller(now, acts)
         elif self._machine is not None:
             self._decide_and_propose(now, acts)
+
+    def _should_resign(self, raft: Raft, now: float) -> bool:
+        may_resign = self._machine is not None and now >= self._resigned_at + RESIGN_AGAIN_S
+        return may_resign and should_quorum_leader_resign(self.image, self.me, raft.log.voters)
 
     def _step_raft(self, message: Input, now: float, acts: Acts) -> None:
         """Take the one step of Raft, and apply what it commits."""
@@ -300,7 +312,7 @@ class Member:
         assert raft is not None
         acts.raft = raft.step(message, now)
         if isinstance(raft.role, Follower) and raft.role.leader is not None:
-            self._followed = (raft.role.leader, raft.role.heard)
+            self._followed, self._resigned_at = (raft.role.leader, raft.role.heard), LONG_AGO
         for what in acts.raft.committed:
             if isinstance(what, Snapshot):
                 if what.end > self.applied:

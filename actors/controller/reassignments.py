@@ -101,8 +101,13 @@ def _check_target_replicas(image: MetadataImage, targets: Sequence[int], where: 
         raise InvalidReplicaAssignmentError(f"{where}: there is no broker {unknown[0]}")
 
 
-def elect_leader(image: MetadataImage, state: PartitionChanged, *, unclean: bool) -> PartitionChanged:
-    """The partition led by its preferred replica; with ``unclean``, led by any live replica if it has no leader."""
+def elect_leader(
+    image: MetadataImage, state: PartitionChanged, *, unclean: bool, doubted: Collection[int] = ()
+) -> PartitionChanged:
+    """The partition led by its preferred replica; with ``unclean``, led by any live replica if it has no leader.
+
+    ``doubted`` are the nodes that are unreachable, or may be.
+    """
     rules = elections.election_rules(image, state.topic_id)
     if not unclean:
         preferred = state.replicas[0]
@@ -110,6 +115,11 @@ def elect_leader(image: MetadataImage, state: PartitionChanged, *, unclean: bool
             raise ElectionNotNeededError(f"its preferred replica {preferred} leads it")
         if preferred not in state.isr or not image.is_eligible_for_isr(preferred):
             raise PreferredLeaderNotAvailableError(f"its preferred replica {preferred} is not in sync, or not there")
+        if preferred in doubted:
+            raise PreferredLeaderNotAvailableError(
+                f"other nodes have not reached the cluster port of its preferred replica {preferred}: "
+                "see `logeion cluster health`"
+            )
         after = elections.change_partition(image, state, rules, preferred=True)
         assert after is not None and after.leader == preferred, "an in-sync replica that lives can lead"
         return after

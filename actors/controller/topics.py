@@ -29,6 +29,7 @@ from ..metadata.image import (
     TopicCreated,
     TopicDeleted,
 )
+from ..metadata.reach import unreachable_nodes
 from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, validate_topic_name
 from ..settings.group_settings import group_setting_ranges
 from ..settings.sections import GroupsSection
@@ -229,6 +230,7 @@ def _new_partition_records(
     image: MetadataImage, topic_id: str, first: int, assigned: Sequence[list[int]]
 ) -> list[MetadataRecord]:
     records: list[MetadataRecord] = []
+    unreachable = unreachable_nodes(image)
     for partition, replicas in enumerate(assigned, first):
         isr = [node for node in replicas if image.is_eligible_for_isr(node)]
         if not isr:
@@ -239,7 +241,7 @@ def _new_partition_records(
                 partition=partition,
                 replicas=replicas,
                 isr=isr,
-                leader=isr[0],
+                leader=next((node for node in isr if node not in unreachable), isr[0]),
                 leader_epoch=0,
                 partition_epoch=0,
             )

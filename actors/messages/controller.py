@@ -68,11 +68,22 @@ class NodeRegistered(Message, frozen=True, kw_only=True):
     committed: int
 
 
+class Reach(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node's probes say of the other nodes' cluster ports. A node in neither list is in doubt.
+
+    ``reached`` has broker epochs, because a node may restart behind a new firewall. ``unreachable`` has node ids.
+    """
+
+    reached: list[int] = []
+    unreachable: list[int] = []
+
+
 class Heartbeat(Message, frozen=True, kw_only=True):
     """Node to Controller: the node lives, and has applied the metadata log below ``applied`` (KIP-631).
 
     ``stopping`` asks for a controlled shutdown: the Controller moves the node's leaders to other nodes, then answers
     with ``may_stop``. ``safety`` is what the node's file says of the safety settings; older releases send none.
+    Releases up to 0.4.0 send no ``reach``.
     """
 
     node: int
@@ -80,6 +91,7 @@ class Heartbeat(Message, frozen=True, kw_only=True):
     applied: int
     stopping: bool = False
     safety: dict[str, str] = {}
+    reach: Reach | None = None
 
 
 class HeartbeatAnswered(Message, frozen=True, kw_only=True):

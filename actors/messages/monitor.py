@@ -88,8 +88,9 @@ class DescribeLimits(Message, frozen=True, kw_only=True):
 
 
 class LimitsDescribed(Message, frozen=True, kw_only=True):
-    """Node to Gateway: a sentence for each such limit."""
+    """Node to Gateway: a sentence for each such limit, and for each node that is ``unreachable`` from here."""
 
+    unreachable: list[str] = []
     warnings: list[str]
     disk_full: bool = False
 

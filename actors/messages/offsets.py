@@ -196,6 +196,8 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     # A worker names its leaders that could take records. A Node names the other partitions that it should lead.
     able: list[tuple[str, int]] = []
     stalled: list[tuple[str, int]] = []
+    # A Node has a sentence for each node that it cannot connect to.
+    unreachable: list[str] = []
     # Since a Gateway's start: failed logins by listener, denials by ACLs, and pauses of connections for quotas.
     failed_logins: dict[str, int] = {}
     denials: int = 0

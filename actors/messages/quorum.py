@@ -206,7 +206,7 @@ class RemoveVoter(msgspec.Struct, frozen=True, gc=False):
 
 
 class Resign(msgspec.Struct, frozen=True, gc=False):
-    """Shell to leader: this process is about to stop, so let another voter lead. Voters that do not lead ignore it."""
+    """Let another voter lead: this one is about to stop, or is unreachable. Voters that do not lead ignore it."""
 
 
 class LeaderGone(msgspec.Struct, frozen=True, gc=False):

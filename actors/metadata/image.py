@@ -28,7 +28,7 @@ from .tiers import TierEnded, TierRecord, TierRemoved, TierStarted
 METADATA_VERSION = "metadata.version"
 CORDONED = "cordoned.log.dirs"
 QUORUM, ADDRESS = "quorum", "address"
-LOSS, HISTORY = "loss", "history"
+LOSS, HISTORY, UNREACHABLE = "loss", "history", "unreachable"
 # The topic configs that name its throttled replicas (KIP-73).
 THROTTLED = frozenset(("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"))
 
@@ -167,6 +167,7 @@ class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
     The resource ``quorum`` is not for clients: it holds the ``address`` (HOST:PORT) of each voter, by the voter's id. A
     release that does not know ``quorum`` keeps the record and ignores it, so it needs no level of metadata.version.
     The same holds for ``loss``, ``history`` and ``safety``: see the modules of these names in ``controller/``.
+    It also holds for ``unreachable``: see ``reach``.
     """
 
     resource: str

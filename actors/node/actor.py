@@ -58,6 +58,7 @@ from .monitor.certificate_watch import CertificateWatch
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
+from .reach import ReachWatch
 from .repair.service import Repairs
 from .specs import start_actor_message, start_worker_message, stop_actor_message
 from .voter_lanes import make_voter_lane_pool
@@ -135,7 +136,9 @@ class NodeShell(Shell):
         self._pinger = Pinger(self.system, self._post_event)
         for table in self.machine.tables:
             table.activity = self._pinger.process_activity
-        self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
+        session_s = self.config.heartbeat_and_session_s()[1]
+        self.reach: ReachWatch = ReachWatch(self.system, self.machine.state, session_s, self._post_event)
+        self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes, self.reach.problems)
         self.repairs: Repairs = Repairs(self, self.monitor, self._post_event)
         self._inspector = Inspector(self, self.machine, self._lanes)
         self._injector = Injector(self, self.machine, self._inspector, self.repairs)
@@ -203,6 +206,7 @@ class NodeShell(Shell):
         self._sweeper.close()
         self._disk.cancel_tasks()
         self._cut_off.cancel_tasks()
+        self.reach.cancel_tasks()
         if not self._killed and not self.machine.state.actors:
             clean_shutdown.sync_and_write_marker(self.data_dir, self.identity.directory_id, self.system.files)
 
@@ -236,11 +240,14 @@ class NodeShell(Shell):
             self.loop.call_soon(self._finish_event_batch)
         if isinstance(event, events.BeatAnswered):
             self._cut_off.on_heartbeat_response()
+            self.reach.on_heartbeat_response()
         if isinstance(event, m.Committed) and self.machine.state.caught_up:
             self.monitor.chronicle.record_membership_changes(self.machine.image, self.machine.state.quorum_leader)
             self._broadcast_log_levels()
             self._sweeper.on_metadata_committed(event, self.machine.state)
             self._injector.on_metadata_changed()
+            if self._hosts is not None:
+                self.reach.on_metadata_changed()
         if self.machine.image.cluster_id not in ("", self.identity.cluster_id):
             self.identity = identity.adopt_cluster_id(
                 self.data_dir, self.identity, self.machine.image.cluster_id, self.system.files
@@ -483,7 +490,9 @@ class NodeShell(Shell):
         of_workers = [text for answer in workers.values() for text in answer.warnings]
         of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
         disk_full = any(answer.disk_full for answer in workers.values())
-        return m.LimitsDescribed(warnings=of_node + certificates + of_workers, disk_full=disk_full)
+        return m.LimitsDescribed(
+            warnings=of_node + certificates + of_workers, disk_full=disk_full, unreachable=self.reach.problems()
+        )
 
     @handles(m.ErrorLogged)
     def _on_error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:

@@ -38,6 +38,7 @@ class Health(msgspec.Struct, frozen=True):
     A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has all
     of its replicas in sync and a leader that could take records. Replicas that a reassignment still adds do not count.
     No transaction may hang. ``unregistered`` are the voters that should be nodes too, and are not.
+    ``unreachable`` has a sentence for each node that cannot connect to the cluster port of another, with the address.
     ``full_disks`` are the nodes that lead a partition, if only an internal one, and have no room for producers.
     ``losses`` are the losses of data that no operator has acknowledged. ``tiering`` are the nodes' problems with
     tiered storage, and ``mirrors`` those of mirrors. ``set_aside`` names records that are kept apart from their logs.
@@ -68,6 +69,7 @@ class Health(msgspec.Struct, frozen=True):
     sync_ms: tuple[tuple[int, float], ...] = ()
     warnings: tuple[str, ...] = ()
     full_disks: tuple[int, ...] = ()
+    unreachable: tuple[str, ...] = ()
 
     @property
     def slow_disks(self) -> list[str]:
@@ -95,6 +97,7 @@ class Health(msgspec.Struct, frozen=True):
             for node in self.nodes
             if node.node in self.silent
         ]
+        found += self.unreachable
         found += [
             f"{_format_partition(partition)} has no leader{self._format_leaderless_hint(partition)}"
             for partition in self.offline

@@ -36,6 +36,7 @@ async def describe_tiers(
     )
     if isinstance(syncs, m.SyncsDescribed):
         response.sync_us = math.ceil(syncs.usual_s * 1e6)
+    response.unreachable = limits.unreachable if isinstance(limits, m.LimitsDescribed) else []
     blocking = limits.warnings if isinstance(limits, m.LimitsDescribed) else []
     response.warnings = blocking + tombstone_warnings(cluster.image, cluster.node)
     response.disk_full = isinstance(limits, m.LimitsDescribed) and limits.disk_full

@@ -131,6 +131,7 @@ AnyEvent = (
     | m.Recorded
     | m.PartitionWanted
     | m.LogReport
+    | m.Reach
     | m.Suspect
     | m.Hello
     | m.ActorsListed

@@ -40,6 +40,7 @@ class Heartbeats:
     ) -> None:
         self.node = node
         self._safety = safety
+        self._reach = m.Reach()
         self.interval_s: float = interval_s
         self._configured = list(voters)
         self.voters: list[int] = []
@@ -83,6 +84,11 @@ class Heartbeats:
         if self.due is not None and not self._waiting:
             self.due = now
 
+    def report_reach(self, reach: m.Reach, now: float) -> None:
+        """The heartbeats carry this report from now on."""
+        self._reach = reach
+        self.schedule_now(now)
+
     @property
     def deadlines(self) -> list[float]:
         """When something is due."""
@@ -103,7 +109,12 @@ class Heartbeats:
         self._attempt += 1
         self.due = now + PATIENCE_S
         message = m.Heartbeat(
-            node=self.node, broker_epoch=broker_epoch, applied=applied, stopping=self.stopping, safety=self._safety
+            node=self.node,
+            broker_epoch=broker_epoch,
+            applied=applied,
+            stopping=self.stopping,
+            safety=self._safety,
+            reach=self._reach,
         )
         voter = self.voters[self._route - 1] if self._route else None
         self._emit(Beat(attempt=self._attempt, message=message, voter=voter))

@@ -93,6 +93,8 @@ class NodeMachine:
             case events.BeatAnswered():
                 self.beats.on_response(event.attempt, event.may_stop, now)
                 return self.outbox.pop_effects()
+            case m.Reach():
+                self.beats.report_reach(event, now)
             case m.Committed():
                 self._on_metadata_committed(event, now)
             case m.NodeRegistered():

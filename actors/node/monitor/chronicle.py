@@ -20,6 +20,7 @@ from ...messages.exit_codes import EXIT_LOST, EXIT_MOVED
 from ...metadata import image as md
 from ...metadata import safety
 from ...metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
+from ...metadata.reach import parse_link
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
 from ...runtime.output.recent import Recent
 from .rebalances import REBALANCE, LineLimit, format_rebalance, rebalance_fields
@@ -144,6 +145,14 @@ class Chronicle:
                 )
             case md.ConfigChanged(resource=md.LOSS, key=subject, value=str(text)):
                 self._add_event("error", "loss.found", text, logged, subject=subject)
+            case md.ConfigChanged(resource=md.UNREACHABLE, key=key, value=value):
+                witness, node = parse_link(key)
+                if value is None:
+                    text = f"node {witness} no longer reports node {node} as unreachable"
+                    self._add_event("info", "node.reachable", text, logged, node=node)
+                else:
+                    text = f"node {witness} cannot connect to the cluster port of node {node}"
+                    self._add_event("warning", "node.unreachable", text, logged, node=node)
             case md.ConfigChanged(resource=md.HISTORY | safety.SAFETY):
                 pass
             case md.ConfigChanged(resource=resource, name=name, key=key):

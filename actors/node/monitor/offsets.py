@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -39,8 +39,9 @@ GAPS_MAX = 10_000
 class OffsetsGathering(Component):
     """Gathers the offsets. ``lanes`` lead to the actors of this host, by their ids."""
 
-    def __init__(self, peers: Peers, lanes: Mapping[str, Lane]) -> None:
+    def __init__(self, peers: Peers, lanes: Mapping[str, Lane], unreachable: Callable[[], list[str]] = list) -> None:
         super().__init__(peers.system.loop)
+        self._unreachable = unreachable
         self._peers = peers
         self._lanes = lanes
         self._gathering: asyncio.Future[tuple[Offsets]] | None = None
@@ -217,6 +218,7 @@ class OffsetsGathering(Component):
             traffic={"": total} if answers else {},
             connections=connections,
             stalled=stalled,
+            unreachable=self._unreachable(),
             disk_full=self._disk_full,
         )
 

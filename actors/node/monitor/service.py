@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import cached_property
 from pathlib import Path
@@ -30,16 +30,18 @@ SEARCHES_MAX = 256
 
 
 class Monitor(Component):
-    """``lanes`` lead to the actors of this host, by their ids."""
+    """``lanes`` lead to the actors of this host, by their ids. ``unreachable`` is ``ReachWatch.problems``."""
 
-    def __init__(self, shell: Shell, node_state: NodeState, lanes: Mapping[str, Lane]) -> None:
+    def __init__(
+        self, shell: Shell, node_state: NodeState, lanes: Mapping[str, Lane], unreachable: Callable[[], list[str]]
+    ) -> None:
         super().__init__(shell.loop)
         spec, system = shell.spec, shell.system
         self.node_state: NodeState = node_state
         self.data_dir: Path = Path(spec.data_dir)
         alone = not shell.config.cluster.voters
         self.peers: Peers = Peers(system, spec.node, spec.run_dir, alone=alone, image=lambda: node_state.image)
-        self.offsets: OffsetsGathering = OffsetsGathering(self.peers, lanes)
+        self.offsets: OffsetsGathering = OffsetsGathering(self.peers, lanes, unreachable)
         self._log = EventLog(system.loop)
         self.chronicle: Chronicle = Chronicle(spec.node, system.now_ms, self._log.write)
         self._system = system

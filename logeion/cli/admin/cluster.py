@@ -70,6 +70,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
     no loss of data waits for its acknowledgement. Records that were set aside get a warning. So does a disk whose
     fsyncs usually take more than 100 ms.
 
+    Each node must also be able to connect to the cluster port of every other node.
+
     The check writes no record.
 
     A leader is stalled if it does not respond for 5 s, if its disk is full, or if an fsync has run for 10 s. Other
@@ -162,6 +164,7 @@ def _health_to_dict(found: Health) -> dict[str, Any]:
         "fenced": list(found.fenced),
         "unregistered": list(found.unregistered),
         "silent": list(found.silent),
+        "unreachable": list(found.unreachable),
         "topics": found.topics,
         "partitions": found.partitions,
         "offline": [_partition_to_dict(partition) for partition in found.offline],

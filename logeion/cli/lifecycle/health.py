@@ -106,6 +106,7 @@ async def _add_tiering_health(cluster: Cluster, found: Health) -> Health:
     answers = await asyncio.gather(*map(describe_node_tiers, nodes))
     return replace(
         found,
+        unreachable=tuple(text for answer in answers for text in answer.unreachable),
         tiering=tuple(problem for answer in answers for problem in answer.problems),
         set_aside=tuple(text for answer in answers for text in answer.set_aside),
         warnings=tuple(text for answer in answers for text in answer.warnings),

@@ -100,6 +100,7 @@ function problems(cluster) {
     cluster.controller === null && outage("The metadata quorum has no leader. This page may be out of date."),
     cluster.losses.map((loss) => notice("bad", `${loss}. To clear this: logeion cluster losses --acknowledge`)),
     away.map((node) => outage(`Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
+    cluster.unreachable.map(outage),
     full.map((node) => outage(`The disk of node ${node.node} is full. It refuses new records.`)),
     partitions,
     rows.map((row) => finding(row, row.kind === "deleted_jobs" ? "queue" : "group")),

@@ -33,6 +33,7 @@ class DescribeTiersResponse(Struct):
 
     So is ``set_aside``, about records that are kept apart from their logs, in the store or on the node's disk.
     ``sync_us`` is how long producers have lately waited for an fsync on this node; 0 if that is not known.
+    ``unreachable`` has a sentence for each running node to whose cluster port this node cannot connect.
     ``warnings`` are those of ``cluster health``, such as the limits that block clients.
     ``disk_full``: the node leads a partition, and has no room for producers.
     """
@@ -46,3 +47,4 @@ class DescribeTiersResponse(Struct):
     sync_us: Annotated[Int64, Tagged(1)] = 0
     warnings: Annotated[list[String], Tagged(2)] = []
     disk_full: Annotated[Bool, Tagged(3)] = False
+    unreachable: Annotated[list[String], Tagged(4)] = []

@@ -49,7 +49,7 @@ class Sender:
 def test_one_is_sent_an_interval_and_one_is_outstanding() -> None:
     sender = Sender()
     [first] = sender.elapse(PATIENCE_S / 2)
-    assert first.message == m.Heartbeat(node=1, broker_epoch=7, applied=100)
+    assert first.message == m.Heartbeat(node=1, broker_epoch=7, applied=100, reach=m.Reach())
     sender.answer()
     [second] = sender.elapse(0)
     assert second.attempt > first.attempt
