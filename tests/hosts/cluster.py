@@ -19,6 +19,7 @@ from tests.harness.polling import until
 from tests.harness.served import new_secret
 from tests.hosts.host import Rack, proc_number
 
+CLUSTER_PORT = 9645
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
 CONFIG = """
 node = {{ id = {host.number}, data_dir = "{host.disk.path}/data", workers = {workers} }}
@@ -55,7 +56,7 @@ class HostCluster(Cluster):
         self.rack = rack
         secret = new_secret(rack.folder / "secret")
         self.voters = list(rack.hosts)[:voters]
-        listed = json.dumps([f"{number}@{rack.hosts[number].address}:9645" for number in self.voters])
+        listed = json.dumps([f"{number}@{rack.hosts[number].address}:{CLUSTER_PORT}" for number in self.voters])
         self.ca_file, for_clients = _certificates(rack, "clients")
         hosts_ca, for_hosts = _certificates(rack, "hosts")
         self.tls_bootstrap = ",".join(f"{host.address}:9093" for host in rack.hosts.values())

@@ -127,6 +127,14 @@ class Controls:
             must_hear(heard)
             self._network.heal()
 
+    def a_closed_port_lets_connections_be_opened_in_one_direction_only(self) -> None:
+        for silent, felt in ((False, "EHOSTUNREACH"), (True, "silence")):
+            self._network.close_port([(2, 1)], probe.TCP_PORT, silent=silent)
+            assert ask("connect", address(1), 2.0, host=2) == felt
+            assert ask("connect", address(2), 10.0) == ask("connect", address(1), 10.0, host=3) == "done"
+            self._network.heal()
+            assert ask("connect", address(1), 10.0, host=2) == "done"
+
     def a_flapping_link_goes_and_comes_each_time(self) -> None:
         for _ in range(2):
             self._network.cut(faults.halves(HOSTS))

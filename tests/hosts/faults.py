@@ -19,7 +19,7 @@ from tests.harness.hosts.clock import NOTICED_S
 from tests.harness.hosts.disk import cut_short, flip_bit
 from tests.harness.polling import until
 from tests.hosts import copies
-from tests.hosts.cluster import HostCluster
+from tests.hosts.cluster import CLUSTER_PORT, HostCluster
 from tests.hosts.host import Host
 from tests.hosts.load import HostRun
 from tests.hosts.network import Link, between
@@ -286,6 +286,26 @@ class HostFaults(Faults):
         self.network.heal()
         return injected
 
+    def split_closed_port(self) -> Injected:
+        """One host can open connections, but its cluster port takes none. Every second time it restarts that way."""
+        host, injected = self._victim()
+        others = [self.rack.hosts[node] for node in self.cluster.nodes if node != host.number]
+        logged = [other.log.stat().st_size for other in others]
+        silent, restarts = self.chance.random() < 0.5, self.chance.random() < 0.5
+        self.network.close_port([(other.number, host.number) for other in others], CLUSTER_PORT, silent=silent)
+        if restarts:
+            self._power_off(host.number)
+            self._power_on(host.number)
+        warning = f"cannot connect to node {host.number} at {host.address}:{CLUSTER_PORT}".encode()
+        until(
+            lambda: all(warning in other.log.read_bytes()[size:] for other, size in zip(others, logged, strict=True)),
+            MENDED_S,
+            "the other nodes log the address that fails",
+        )
+        self._taken_over("split_closed_port")
+        self.network.heal()
+        return injected._replace(note=f"{injected.note}, {silent=}, {restarts=}")
+
     def split_flapping(self) -> Injected:
         order, began = self._shuffled(), time.monotonic()
         for _ in range(3):
@@ -453,6 +473,7 @@ CARDS = {
     **dict.fromkeys(("broker_hangs", "broker_disk_hangs", "process_hangs"), 4),
     **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 6),
     "split_cut_off": 6,
+    "split_closed_port": 6,
     "clock_jump": 8,
     "damage": 4,
     **dict.fromkeys(("unplug", "packet_delay", "packet_loss", "clock_drift", "slow_processor", "no_files"), 2),

@@ -113,6 +113,10 @@ class Network:
         """These links drop every packet. Clients still reach all hosts."""
         self._add(links, "blackhole")
 
+    def close_port(self, links: Iterable[Link], port: int, *, silent: bool) -> None:
+        """These links reject or drop what is sent to this TCP port. Connections in the other direction still work."""
+        self._add(links, f"ipproto tcp dport {port} {'blackhole' if silent else 'prohibit'}")
+
     def worsen(self, links: Iterable[Link], *, delay_s: float = 0.0, loss: float = 0.0) -> None:
         self._relay.delay_s, self._relay.loss = delay_s, loss
         self._add(links, f"lookup {RELAY_TABLE}")

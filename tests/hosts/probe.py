@@ -11,13 +11,14 @@ import time
 from pathlib import Path
 from typing import Any
 
-PORT, NOTE_PORT = 7000, 7001
+PORT, NOTE_PORT, TCP_PORT = 7000, 7001, 7002
 
 
 class Probe:
     def __init__(self) -> None:
         self._notes = socket.socket(type=socket.SOCK_DGRAM)
         self._notes.bind(("", NOTE_PORT))
+        self._server = socket.create_server(("", TCP_PORT))
         self._heard: list[tuple[str, float]] = []
         threading.Thread(target=self._listen, daemon=True).start()
 
@@ -33,6 +34,13 @@ class Probe:
     def heard(self) -> list[tuple[str, float]]:
         """The source and the travel time of each note since the last call."""
         return [self._heard.pop() for _ in range(len(self._heard))]
+
+    def connect(self, target: str, seconds: float) -> str:
+        try:
+            socket.create_connection((target, TCP_PORT), seconds).close()
+        except TimeoutError:
+            return "silence"
+        return "done"
 
     def identity(self) -> list[str]:
         namespaces = [str(Path("/proc/self/ns", kind).readlink()) for kind in ("net", "pid", "mnt")]

@@ -9,6 +9,7 @@ everything acknowledged readable.
     python -m tests.sim.cluster_world --seeds 1000 --start 15 --step 16      (those in which clients talk to gateways)
     python -m tests.sim.cluster_world --seeds 1000 --start 11 --step 16                 (those with consumer groups)
     python -m tests.sim.cluster_world --seeds 1000 --start 52 --step 64           (those in which processes lack CPU)
+    python -m tests.sim.cluster_world --seeds 1000 --start 10 --step 32        (those in which a port stays closed)
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from logeion.actors.partition import publisher
 from logeion.log.disk import journal
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
-from tests.sim.faults import hangs, starvation, unclean
+from tests.sim.faults import firewalls, hangs, starvation, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world import power_judge
@@ -79,6 +80,8 @@ BAD_DISK = 8
 HANGS = 16
 # In one seed of ``STARVES``, workers and Nodes get little CPU.
 STARVES = 64
+# In one seed of ``FIREWALLS``, the other hosts can open no connection to one host for long.
+FIREWALLS = 32
 # Nodes and voters. The nodes with the highest numbers have no vote.
 SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
@@ -107,6 +110,8 @@ def _cluster_of(seed: int) -> Settings:
         return hangs.drawn(chance)
     if seed % STARVES == 52:
         return starvation.drawn(chance)
+    if seed % FIREWALLS == 10:
+        return firewalls.drawn(chance)
     if seed % SEESAW == 5:
         return Settings(
             voters=1,
@@ -237,6 +242,8 @@ class ClusterWorld(PopulatedWorld):
             self.faulty_s = hangs.OVER_S
         if self.settings.starves:
             self.faulty_s = starvation.OVER_S
+        if self.settings.firewall:
+            self.faulty_s, self.pace = firewalls.OVER_S, chance.choice((0.7, 2.0))
         self.faults: Faults | None = None
 
     def live(self) -> None:
@@ -275,7 +282,7 @@ class ClusterWorld(PopulatedWorld):
         if self.groups is not None:
             self.groups.begin(until)
         for number, key in enumerate(self.keys() if self.groups is None else ()):
-            if self.settings.hangs or self.settings.starves:
+            if self.settings.hangs or self.settings.starves or self.settings.firewall:
                 # These worlds are long, so they have few records. Some partitions are idle when the hang begins.
                 self.add_producer(key, pace=chance.choice((0.4, 3.0)), until=until)
                 continue
@@ -298,6 +305,7 @@ class ClusterWorld(PopulatedWorld):
         if self.settings.busy_workers:
             self.run(self.engine.time + WARM_UP_S)
         faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
+        faults = firewalls.Firewalls if self.settings.firewall else faults
         self.faults = faults(self, until, self.pace)
         self.faults.ambushes.tries_reads = self._tries_reads
         self.faults.begin()

@@ -22,6 +22,7 @@ from tests.sim import test_bad_copies as copies
 from tests.sim import test_group_world as group
 from tests.sim import test_groups_on_cluster as members
 from tests.sim import test_scenarios_disks as disks
+from tests.sim import test_scenarios_firewalls as firewalls
 from tests.sim import test_scenarios_gateways as gateways
 from tests.sim import test_scenarios_hangs as silent
 from tests.sim import test_scenarios_isr as isr
@@ -62,6 +63,7 @@ UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
 HUNTED = partial(live, first=9, step=cluster_world.HUNTED)
 GROUPS = partial(live, first=11, step=cluster_world.GROUPS)
 HANGS = partial(live, first=12, step=cluster_world.HANGS)
+FIREWALLS = partial(live, first=10, step=cluster_world.FIREWALLS)
 GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
 STARVES = partial(live, first=52, step=cluster_world.STARVES)
 
@@ -160,6 +162,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     silent.test_a_broker_without_a_vote_leaves_a_voter_that_hangs: [
         Plant(hangs.silent_voter_kept, "silent peer: node 4 lacks", HANGS),
+    ],
+    firewalls.test_a_leader_that_has_lost_its_followers_to_a_firewall_gives_way: [
+        Plant(hangs.closed_port_ignored, "closed port: .* takes no records", FIREWALLS),
     ],
     partial(starved.test_a_starved_worker_is_not_killed, 12.0, 0.0): [
         Plant(hangs.wait_for_cpu_counted, "needless kill", STARVES),

@@ -56,6 +56,7 @@ class Faults:
             (2, self.reject),
             (2, self.cut_pair),
             (2, self.one_way),
+            (2, self.close_port),
             (1, self.cut_client),
             (2, self.heal_links),
             (1, self.break_disk),
@@ -402,6 +403,17 @@ class Faults:
         else:
             self.world.note(f"{first} reaches nobody")
             self.world.network.block([(first, other) for other in self.world.hosts if other != first])
+
+    def close_port(self) -> None:
+        """Connections between a host and some or all others can be opened in one direction only."""
+        host, chance = self.a_host(up=False), self.engine.random
+        assert host is not None
+        others = [number for number in self.world.hosts if number != host.number and chance.random() < 0.8]
+        silent, cut, inbound = chance.random() < 0.5, chance.random() < 0.5, chance.random() < 0.7
+        self.world.note(f"host {host.number} has no new connections {'from' if inbound else 'to'} {others}")
+        for other in others:
+            target, source = (host.number, other) if inbound else (other, host.number)
+            self.world.network.close_port(target, [source], silent=silent, cut=cut)
 
     def cut_client(self) -> None:
         host = self.a_host(up=False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.controller.observer import Observer
+from logeion.actors.controller.reach import Handovers
 from logeion.actors.node.disk.watch import DiskWatch
 from logeion.actors.run_time import RUNNABLE, RunTime
 
@@ -18,6 +19,11 @@ def silent_voter_kept(patch: pytest.MonkeyPatch) -> None:
 def silent_disk_ignored(patch: pytest.MonkeyPatch) -> None:
     """A node whose disk hangs goes on with its heartbeats."""
     patch.setattr(DiskWatch, "hung", property(lambda self: False, lambda self, hung: None), raising=False)
+
+
+def closed_port_ignored(patch: pytest.MonkeyPatch) -> None:
+    """The controller takes no notice of nodes that cannot connect to another."""
+    patch.setattr(Handovers, "record_report", lambda *_: [])
 
 
 def wait_for_cpu_counted(patch: pytest.MonkeyPatch) -> None:

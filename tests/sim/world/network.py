@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from logeion.actors.lanes.cluster_port import CONNECT_S
 from logeion.actors.messages import Message
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ class Port:
         self.on_message: Callable[[Port, int, Message, bytes], None] = _unexpected
         self.on_closed: Callable[[Port], None] | None = None
         self.way = (process.host, other.host)
+        # Whether this end has opened the lane.
+        self.dialled = False
         self.local = process.host == other.host
         # The moment at which the last message of this end arrives.
         self._last = 0.0
@@ -165,6 +168,8 @@ class Network:
         self.stale: set[tuple[int, int]] = set()
         # Blocked pairs of hosts of which the first has its connections refused, as if the second's node were dead.
         self.rejected: set[tuple[int, int]] = set()
+        # Pairs of hosts of which the first can open no connection to the second, and whether it gets no answer.
+        self.closed: dict[tuple[int, int], bool] = {}
         # The rejected hosts' own ends of the lanes that were cut, and when that was.
         self.cut_at: dict[Port, float] = {}
         self.slow = 0.0
@@ -178,7 +183,7 @@ class Network:
     def connect(self, caller: Process, callee: Process) -> tuple[Port, Port]:
         """A lane between two processes that can reach each other now."""
         mine, theirs = Port(self, caller, callee), Port(self, callee, caller)
-        mine.peer, theirs.peer = theirs, mine
+        mine.peer, theirs.peer, mine.dialled = theirs, mine, True
         caller.ports[mine] = None
         callee.ports[theirs] = None
         if not mine.local:
@@ -199,6 +204,8 @@ class Network:
             self.engine.after(self.local_delay(), self._meet, caller, find, on_open, on_failed)
         elif (caller.host, host) in self.blocked or (host, caller.host) in self.blocked:
             caller.later(self.engine.random.uniform(1.0, 2.0), on_failed)
+        elif (caller.host, host) in self.closed:
+            caller.later(CONNECT_S if self.closed[caller.host, host] else self.delay() * 2, on_failed)
         else:
             # A handshake takes two round trips.
             self.engine.after(self.delay() * 2, self._meet, caller, find, on_open, on_failed)
@@ -282,6 +289,17 @@ class Network:
                 if both_ends:
                     self.engine.after(self.delay(), self._cut, port, not reset)
 
+    def close_port(self, host: int, others: Sequence[int], *, silent: bool, cut: bool = False) -> None:
+        """The others can open no connection to this host: a firewall rejects or drops their attempts (``silent``).
+
+        The host's own connections work. So do those that the others have opened before, unless they are ``cut``.
+        """
+        ways = [(other, host) for other in others if other != host]
+        self.closed.update(dict.fromkeys(ways, silent))
+        for port in list(self.remote) if cut else ():
+            if port.dialled and port.way in ways:
+                self.engine.after(self.delay(), self._cut, port, False)
+
     def _cut(self, port: Port, fin: bool) -> None:
         if port.open:
             port.got_fin = fin
@@ -299,7 +317,9 @@ class Network:
         self.end(port)
 
     def heal(self, pairs: Sequence[tuple[int, int]] | None = None) -> None:
-        """These links are up again, or all."""
+        """These links are up again, or all links and all ports."""
+        if pairs is None:
+            self.closed.clear()
         healed = set(self.blocked if pairs is None else pairs)
         self.blocked -= healed
         self.rejected -= healed

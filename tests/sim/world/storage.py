@@ -37,7 +37,7 @@ def with_storage(seed: int, settings: Settings) -> Settings:
 def with_shared_writes(seed: int, settings: Settings) -> Settings:
     """In most seeds with several busy partitions, let their logs append in the same turns of one worker."""
     chance = random.Random(seed * 7919 + 10)
-    is_quiet = settings.groups or settings.hangs or settings.starves
+    is_quiet = settings.groups or settings.hangs or settings.starves or settings.firewall
     if settings.partitions == 1 or settings.flush != "ack" or is_quiet or chance.random() < 0.3:
         return settings
     # Each recovery point takes a sync of the segment instead of an entry.

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from logeion.actors.lanes.cluster_port import CONNECT_S
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneTimeout, OnClosed, OnLane, OnMessage
 from logeion.actors.lanes.multiplexer import HELLO_S
 from logeion.actors.runtime.system import System
@@ -138,6 +139,9 @@ class SimSystem(System):
                 process.run(answer, ConnectionRefusedError(f"the way to host {there.number} refuses"))
             elif there.number != process.host and not network.connects(process.host, there.number):
                 engine.after(0.1, look)
+            elif (silent := network.closed.get((process.host, there.number))) is not None:
+                error = TimeoutError() if silent else ConnectionRefusedError(f"a firewall of {host} refuses")
+                process.later(CONNECT_S if silent else 0.0, answer, error)
             elif node is None or not there.serves_hosts:
                 process.run(answer, ConnectionRefusedError(f"host {there.number} refuses"))
             elif node.frozen:
@@ -149,8 +153,8 @@ class SimSystem(System):
         return await answered
 
     async def can_reach_host(self, host: str, port: int) -> bool:
-        world = self.process.world
-        return world.network.connects(self.process.host, world.host_at(host).number)
+        network, way = self.process.world.network, (self.process.host, self.process.world.host_at(host).number)
+        return network.connects(*way) and not network.closed.get(way)
 
     async def _reach(
         self,

@@ -93,6 +93,8 @@ class Settings(msgspec.Struct, kw_only=True):
     bad_disk: bool = False
     # A host, a disk or a process hangs, and writing must go on meanwhile.
     hangs: bool = False
+    # The other hosts cannot open connections to one host for long: as the only fault ("alone"), or "mixed" with others.
+    firewall: str = ""
     # Workers and Nodes get little CPU, and none of them may be killed for it.
     starves: bool = False
     disk_hung_ms: int = NodeSection().disk_hung_ms
