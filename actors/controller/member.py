@@ -72,8 +72,8 @@ ASKED_MAX = 5_000
 LEADERLESS_S, AGAIN_S = 5.0, 0.05
 # For how long a report that a node does not run still counts when this controller is elected.
 GONE_KEPT_S = 3.0
-# When an unreachable leader resigns again, if no other voter has led meanwhile: perhaps no other can win.
-RESIGN_AGAIN_S = 30.0
+# When an unreachable leader resigns again, if no other voter has led meanwhile: its successor may have died.
+RESIGN_AGAIN_S = 3.0
 # An entry travels in one message, whose length is bounded.
 ENTRY_BYTES_MAX = 8 * 1024 * 1024
 NOWHERE = float("inf")
