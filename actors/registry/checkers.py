@@ -16,6 +16,7 @@ import subprocess
 import sys
 from typing import Protocol, TypeVar
 
+from logeion.builds import kept
 from logeion.schemas import SchemaError, SchemaLimitError
 
 from ..component import Component
@@ -31,6 +32,11 @@ CHECKERS = 2
 # How long a job may take with its wait for a checker, however little CPU it gets.
 JOB_S = 30.0
 IDLE_S = 300.0
+# The folders from which a checker can import: this one, and the layers from the messages down.
+CODE = (
+    *(f"actors/{name}/" for name in ("registry", "messages", "settings", "rules", "metadata")),
+    *("console/", "tiering/", "log/", "schemas/", "wire/", "host/"),
+)
 
 
 class Job(Protocol[T_co]):
@@ -44,9 +50,10 @@ class _Checker:
         self._socket, theirs = socket.socketpair()
         self._socket.setblocking(False)
         self.idle: asyncio.TimerHandle | None = None
-        # The child finds the modules where this process has found them, and not in the working directory.
+        # The child finds the dependencies where this process has found them, and not in the working directory.
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-        command, pipe = [sys.executable, "-P", "-m", checker.__name__, title], theirs.fileno()
+        program, self._unsent_code = kept.child_program(checker.__name__, CODE)
+        command, pipe = [*program, title], theirs.fileno()
         try:
             # A group of its own, so that a kill reaches the compiler that it may have started.
             self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment, process_group=0)
@@ -58,7 +65,8 @@ class _Checker:
 
     async def run_job(self, job: object) -> object:
         """Raises ``ConnectionError`` if the process ends."""
-        await asyncio.get_running_loop().sock_sendall(self._socket, checker.encode_frame(job))
+        code, self._unsent_code = self._unsent_code, b""
+        await asyncio.get_running_loop().sock_sendall(self._socket, code + checker.encode_frame(job))
         return pickle.loads(await self._read_exactly(int.from_bytes(await self._read_exactly(4))))
 
     async def _read_exactly(self, size: int) -> bytearray:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import uuid
 from collections.abc import Awaitable, Callable
 from functools import partial
-from importlib import metadata
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
+from logeion.builds import kept
 from logeion.schemas import FORMATS, LEVELS
 from logeion.schemas.errors import shorten_text
 from logeion.wire.acls import Operation
@@ -92,7 +92,7 @@ def _constant_handler(answer: object) -> Handler:
 
 
 async def _get_server_version(registry: Registry, call: Call) -> object:
-    return {"version": metadata.version("logeion"), "commitId": "logeion"}
+    return {"version": kept.version(), "commitId": "logeion"}
 
 
 async def _get_cluster_ids(registry: Registry, call: Call) -> object:

@@ -531,6 +531,7 @@ def preload_actor_modules(config: Config) -> None:
     for kind in KINDS.values():
         if kind.preloaded and config.runs_actor_kind(kind.name):
             load_shell_class(kind.name)
+    builds.import_compiled_modules()
     from logeion.wire import apis
 
     assert apis.APIS

@@ -19,6 +19,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
+from . import kept
+
 VARIABLE = "LOGEION_BUILD"
 PACKAGE: Path = Path(__file__).parent.parent
 FOLDER = "_compiled"
@@ -78,9 +80,14 @@ def source_fingerprint(package: Path) -> str:
     return digest.hexdigest()
 
 
-def decoder_fingerprint(package: Path) -> str:
-    """The decoder depends on no other source. A client would start later if it had to hash all of them."""
-    return hashlib.sha256(package.joinpath(*DECODER.split(".")[1:]).with_suffix(".py").read_bytes()).hexdigest()
+def decoder_fingerprint(package: Path | None = None) -> str:
+    """The decoder depends on no other source. A client would start later if it had to hash all of them.
+
+    Without ``package``, it is the decoder that this process runs.
+    """
+    name = DECODER.removeprefix("logeion.").replace(".", "/") + ".py"
+    source = kept.read_file(name) if package is None else (package / name).read_bytes()
+    return hashlib.sha256(source).hexdigest()
 
 
 def extension_path(module: str, package: Path = PACKAGE) -> Path:
@@ -133,6 +140,14 @@ def load(name: str = "") -> Build:
     return _loaded
 
 
+def import_compiled_modules() -> None:
+    """Imports those that this process still lacks. Later, their files may be those of another release."""
+    for finder in sys.meta_path:
+        if isinstance(finder, _Finder):
+            for module in sorted(finder.modules):
+                importlib.import_module(module)
+
+
 def load_decoder() -> ModuleType | None:
     """The compiled record decoder, beside the plain one. None if it does not fit, or ``load`` has chosen a build."""
     if _loaded is not None or os.environ.get(VARIABLE) == "plain":
@@ -140,7 +155,7 @@ def load_decoder() -> ModuleType | None:
     imported = importlib.import_module(DECODER)
     try:
         record = json.loads((PACKAGE / FOLDER / RECORD).read_bytes())
-        if record.get("suffix") != SUFFIX or record.get("decoder") != decoder_fingerprint(PACKAGE):
+        if record.get("suffix") != SUFFIX or record.get("decoder") != decoder_fingerprint():
             return None
         spec = spec_from_file_location(DECODER, extension_path(DECODER))
         assert spec is not None and spec.loader is not None
@@ -169,7 +184,7 @@ def fall_back_to_plain(asked: str, reason: str) -> Build:
 
 class _Finder:
     def __init__(self) -> None:
-        self._modules = frozenset(compiled_module_names())
+        self.modules = frozenset(compiled_module_names())
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        return spec_from_file_location(name, extension_path(name)) if name in self._modules else None
+        return spec_from_file_location(name, extension_path(name)) if name in self.modules else None

@@ -96,7 +96,7 @@ def _hash_c_files(work: Path) -> list[tuple[str, str]]:
 
 
 def _install_compiled_files(package: Path, files: Files, sources: str, decoder: str) -> None:
-    """Running nodes have the old files mapped, and may import more of them. So each file is replaced by a rename.
+    """Running nodes have the old files mapped. So each file is replaced by a rename.
 
     A node that starts meanwhile finds no record, and runs plain.
     """

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from importlib.resources import files
+
+from logeion.builds import kept
 
 from .access import Need
 from .routes import Call, Reply, Route
 
+_FOLDER = "console/static/"
 _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 
 
@@ -21,16 +23,15 @@ def _static_file_route(name: str, content: bytes) -> Route:
     return Route("/" if name == "index.html" else f"/static/{name}", Need.NOTHING, serve_file)
 
 
-# Read at the import, which Node leaves to a thread.
 ROUTES: list[Route] = [
-    _static_file_route(file.name, file.read_bytes())
-    for file in (files("logeion.console") / "static").iterdir()
-    if file.name.rpartition(".")[2] in _TYPES
+    _static_file_route(name, kept.read_file(_FOLDER + name))
+    for name in kept.list_files(_FOLDER)
+    if name.rpartition(".")[2] in _TYPES
 ]
 
 
 def inline_script_hash() -> str:
     """The hash by which the content security policy allows the one script inside index.html."""
-    page = (files("logeion.console") / "static" / "index.html").read_bytes()
+    page = kept.read_file(f"{_FOLDER}index.html")
     script = page.partition(b"<script>")[2].partition(b"</script>")[0]
     return f"sha256-{base64.b64encode(hashlib.sha256(script).digest()).decode()}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.metadata
 import os
 import platform
 import resource
@@ -15,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from logeion import builds, host
-from logeion.builds import support
+from logeion.builds import kept, support
 from logeion.log.formats.names import SET_ASIDE
 
 
@@ -53,7 +52,7 @@ def collect_host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFac
     disk = shutil.disk_usage(existing)
     build = builds.describe_build()
     return HostFacts(
-        version=importlib.metadata.version("logeion"),
+        version=kept.version(),
         python=platform.python_version(),
         system=f"{platform.system()} {platform.release()} {platform.machine()}",
         cores=os.cpu_count() or 1,

@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from logeion.builds import kept
 from logeion.cli.jobs.directory import environment_for_directory, logical_working_directory, path_via_symlinks
 from logeion.cli.jobs.instrumented import instance_environment
 from logeion.cli.kit.common import CliError, F, check_platform_supported, connection_options, create_cluster_client
@@ -107,6 +108,7 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     environment = environment_for_directory(directory, instance_environment())
     most = resolve_max_instances(options)
     resolve_executable(command, directory)
+    kept.keep_code()
 
     from logeion.actors.tree.claim import StartError
     from logeion.client.net.cluster import Cluster

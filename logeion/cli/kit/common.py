@@ -80,9 +80,11 @@ def check_platform_supported() -> None:
 
 
 def load_compiled_or_plain_build() -> None:
-    """Chooses the compiled or the plain build. Comes before a node's modules are imported. Raises CliError."""
+    """Keeps the code, and chooses its build. Comes before a node's modules are imported. Raises CliError."""
     from logeion import builds
+    from logeion.builds import kept
 
+    kept.keep_code()
     try:
         builds.load()
     except builds.BuildError as error:

@@ -171,8 +171,13 @@ def restart(nodes: list[int], command: str | None, pause_s: float, **job: Any) -
 def upgrade(nodes: list[int], command: str | None, finalise: bool | None, pause_s: float, **job: Any) -> None:
     """Upgrade nodes one at a time, then offer to finalise the features.
 
-    The default is all nodes. Without --run, each node restarts into the release that is installed on its host.
+    The default is all nodes. Without --run, each node of `logeion serve` restarts into the release that is installed on
+    its host. Never install over a running node of 0.4.0 or older: let --run stop it, install, and start it.
     """
+    from logeion.builds import kept
+
+    # --run may install the new release into this command's own environment.
+    kept.keep_code()
     from . import rolling
     from .switch import Switch
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 import threading
@@ -10,11 +11,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from logeion.builds import kept
 from logeion.cli.kit import profiles
 from logeion.cli.kit.terminal import print_err
 
 # This file in the data directory says that the node has got its share.
 JOINED = "joined"
+# How long the child may take to start and read its code.
+START_S = 30.0
 
 
 class Joining:
@@ -24,6 +28,8 @@ class Joining:
         self._options = options
         self._profile = profiles.current_profile()
         self._child: subprocess.Popen[bytes] | None = None
+        # The child's standard input. The child exits when this end closes.
+        self._socket: socket.socket | None = None
 
     def start_rebalance_once(self, directory: Path, details: Mapping[str, Any]) -> None:
         """Called whenever the node's tree has become ready. An earlier child has ended with the earlier tree."""
@@ -36,11 +42,16 @@ class Joining:
                 f"warning: the node takes no share of partitions: its listener is {protocol}, so --join needs --profile"
             )
             return
-        command = [sys.executable, "-m", __name__, str(directory / JOINED), f"--onto={details['node']}", *self._options]
+        program, code = kept.child_program(__name__)
+        command = [*program, str(directory / JOINED), f"--onto={details['node']}", *self._options]
         if not self._profile.bootstrap:
             command.append(f"--bootstrap={listener['address']}")
         try:
-            self._child = subprocess.Popen(command, stdin=subprocess.PIPE)
+            self._socket, theirs = socket.socketpair()
+            with theirs:
+                self._child = subprocess.Popen(command, stdin=theirs.fileno())
+            self._socket.settimeout(START_S)
+            self._socket.sendall(code)
         except OSError as error:
             print_err(f"warning: the node runs without its share of partitions: {error}")
 

@@ -104,9 +104,8 @@ def up(
 
 def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Path, again: str = "") -> None:
     """Prints an overview of the cluster. ``again`` is the command that erases its data and starts it anew."""
-    from importlib.metadata import version
-
     from logeion.actors.node.http.access import url_with_token
+    from logeion.builds import kept
     from logeion.host import memory_used_bytes, pids_with_descendants
 
     kafka = [node["listeners"][0] for node in nodes]
@@ -115,7 +114,7 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     used = profiles.active_profile_name()
     to = "" if port == "9092" and not used else f" -b {kafka[0]}"
     click.echo(
-        f"logeion {version('logeion')}   {len(nodes)} nodes ready in {took:.1f} s   (Ctrl-C stops, data is kept)"
+        f"logeion {kept.version()}   {len(nodes)} nodes ready in {took:.1f} s   (Ctrl-C stops, data is kept)"
     )
     click.echo()
     lines = (
