@@ -259,7 +259,7 @@ securing: install ## secure a running cluster of three nodes under load
 	$(PY) -m tests.soak.securing
 
 .PHONY: upgrades
-upgrades: compile ## upgrade a cluster of each release under load
+upgrades: compile ## upgrade a cluster of each release under load, with wheels and the manual's steps
 	$(PY) -m pytest tests/soak/test_upgrade.py
 
 .PHONY: rolling

@@ -32,11 +32,6 @@ CHECKERS = 2
 # How long a job may take with its wait for a checker, however little CPU it gets.
 JOB_S = 30.0
 IDLE_S = 300.0
-# The folders from which a checker can import: this one, and the layers from the messages down.
-CODE = (
-    *(f"actors/{name}/" for name in ("registry", "messages", "settings", "rules", "metadata")),
-    *("console/", "tiering/", "log/", "schemas/", "wire/", "host/"),
-)
 
 
 class Job(Protocol[T_co]):
@@ -52,7 +47,7 @@ class _Checker:
         self.idle: asyncio.TimerHandle | None = None
         # The child finds the dependencies where this process has found them, and not in the working directory.
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-        program, self._unsent_code = kept.child_program(checker.__name__, CODE)
+        program, self._unsent_code = kept.child_program(checker.__name__)
         command, pipe = [*program, title], theirs.fileno()
         try:
             # A group of its own, so that a kill reaches the compiler that it may have started.
@@ -65,8 +60,10 @@ class _Checker:
 
     async def run_job(self, job: object) -> object:
         """Raises ``ConnectionError`` if the process ends."""
-        code, self._unsent_code = self._unsent_code, b""
-        await asyncio.get_running_loop().sock_sendall(self._socket, code + checker.encode_frame(job))
+        if self._unsent_code:
+            await asyncio.get_running_loop().sock_sendall(self._socket, self._unsent_code)
+            self._unsent_code = b""
+        await asyncio.get_running_loop().sock_sendall(self._socket, checker.encode_frame(job))
         return pickle.loads(await self._read_exactly(int.from_bytes(await self._read_exactly(4))))
 
     async def _read_exactly(self, size: int) -> bytearray:

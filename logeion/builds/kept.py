@@ -109,19 +109,11 @@ def list_files(folder: str) -> list[str]:
     return [file.name for file in files("logeion").joinpath(folder).iterdir()]
 
 
-def child_program(module: str, folders: tuple[str, ...] = ("",)) -> tuple[list[str], bytes]:
-    """What stands for ``python -m module``, and the bytes with which that child's standard input must begin.
-
-    To save memory, the child gets only ``folders``, and the files that lie directly in the folders above them.
-    """
+def child_program(module: str) -> tuple[list[str], bytes]:
+    """What stands for ``python -P -m module``, and the bytes with which that child's standard input must begin."""
     if _kept is None:
         return [sys.executable, "-P", "-m", module], b""
-    folders = (*folders, "builds/")
-    above = {os.path.dirname(folder.rstrip("/")) for folder in folders}
-    files = {
-        name: file for name, file in _kept.files.items() if name.startswith(folders) or os.path.dirname(name) in above
-    }
-    data = marshal.dumps((_kept.folder, _kept.version, files))
+    data = marshal.dumps((_kept.folder, _kept.version, _kept.files))
     return [sys.executable, "-P", "-c", _CHILD, module], len(data).to_bytes(8) + data
 
 

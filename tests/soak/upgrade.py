@@ -2,18 +2,24 @@
 
     python -m tests.soak.upgrade [--commit 243cca4] [--keep FOLDER]
 
-Three voters start from that commit of this repository. One after another is stopped and started from this checkout.
-While both releases run, a node of each is killed, and the preferred leaders are elected: so each release leads and
-follows the other. At the end the features are finalised. The clients and the checker are those of ``chaos``.
+Three voters start from a wheel of that commit of this repository. One after another gets a wheel of this checkout, by
+the steps "stop, install, start" of docs/operate/upgrading.md. While both releases run, a node of each is killed, and
+the preferred leaders are elected: so each release leads and follows the other. At the end the features are finalised.
+The clients and the checker are those of ``chaos``.
+
+With ``--commit ''`` the nodes start from this checkout, and a later release is installed beside them while they run.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import sys
 import time
 from functools import partial
 from pathlib import Path
+from urllib.request import urlopen
+from zipfile import ZipFile
 
 import msgspec
 
@@ -21,55 +27,105 @@ from logeion.actors.metadata.features import SUPPORTED
 from tests.checker.report import chosen, report
 from tests.harness.histories import Run, create_replicated, create_topic
 from tests.harness.polling import until
-from tests.harness.served import Served, served
+from tests.harness.served import Served
 from tests.harness.soak import run_folder, soak
+from tests.harness.validated import check_validation, create_validated_topic
+from tests.soak.installed import Installed, build_next_wheel, build_wheel, installed, manual_steps
 
 FIRST_RELEASE = "243cca4"
 # The load avoids two bugs of that release's gateways. They may name an end below an acknowledged record
 # (docs/design/reads.md). From OffsetFetch 2 on they put NOT_COORDINATOR only where aiokafka does not look, so aiokafka
 # starts again at 0.
 FIRST_RELEASE_LOAD = {"ends": 0.0, "offset_fetch_version": 1}
+WITHOUT_REGISTRY = (FIRST_RELEASE, "a7d2373")
 TOPIC, PARTITIONS = "load", 6
+VALIDATED = "validated"
 # How many records must be acknowledged after each step.
 PROGRESS = 300
 # Parked fetches end soon, so both releases meet the other one's idle partitions.
 SETTINGS = "[replica]\nfetch_wait_ms = 200\n"
 
 
-def restart(cluster: Served, run: Run, node: int, *, kill: bool) -> None:
-    """Start this node again, and wait until it leads and the clients go on."""
-    began = time.monotonic()
-    (cluster.kill if kill else cluster.stop)(node)
-    cluster.start(node)
+def await_progress(cluster: Served, run: Run, node: int, began: float, fault: str) -> None:
+    """Waits until the node leads again, and the clients go on."""
     cluster.wait_healthy()
     cluster.ask("cluster", "elect")
     until(lambda: any(cluster.view(node).partitions[key].leader == node for key in run.keys), 30, f"node {node} leads")
-    run.fault(began, "node_kill" if kill else "node_restart", keys=None, majority=True, note=f"node {node}")
+    run.fault(began, fault, keys=None, majority=True, note=f"node {node}")
     wanted = run.acked() + PROGRESS
     until(lambda: run.acked() >= wanted, 30.0, "the clients go on")
-    print(f"node {node} {'killed' if kill else 'upgraded'}; not upgraded: {sorted(cluster.sources)}", flush=True)
+    print(f"{fault} of node {node}", flush=True)
 
 
-def upgrade_node(cluster: Served, run: Run, node: int) -> None:
-    del cluster.sources[node]
-    restart(cluster, run, node, kill=False)
-    if cluster.sources:
-        restart(cluster, run, max(cluster.sources) if node == 1 else 1, kill=True)
-        return
+def kill_and_start(cluster: Served, run: Run, node: int) -> None:
+    began = time.monotonic()
+    cluster.kill(node)
+    cluster.start(node)
+    await_progress(cluster, run, node, began, "node_kill")
+
+
+def check_late_code(cluster: Installed, node: int, wheel: Path) -> None:
+    """Uses the node's admin port and its validation, for the first time since its start. It must run this wheel."""
+    admin = cluster.commands[node].read_node_details()["nodes"][0]["admin"][0]
+    with urlopen(f"http://{admin}/api/host", timeout=60) as answer:
+        assert json.load(answer)["version"] == wheel.name.split("-")[1]
+    with urlopen(f"http://{admin}/static/main.js", timeout=60) as answer, ZipFile(wheel) as files:
+        assert answer.read() == files.read("logeion/console/static/main.js")
+    if cluster.registry_ports:
+        led = [number for number in range(3) if cluster.partition(VALIDATED, number, node).leader == node]
+        assert led
+        check_validation(cluster.bootstrap, VALIDATED, led[0])
+
+
+def stop_install_start(cluster: Installed, run: Run, wheel: Path) -> None:
+    script, command = manual_steps("With pip: stop, install, start")
+    for node in cluster.nodes:
+        began = time.monotonic()
+        cluster.put_wheel(node, wheel)
+        (cluster.host(node) / "upgrade.sh").write_text(script)
+        cluster.run_shell(node, f"{command} {node} --yes -b {cluster.bootstrap}")
+        cluster.commands[node].must_get_ready()
+        await_progress(cluster, run, node, began, "node_restart")
+        check_late_code(cluster, node, wheel)
+        if node != cluster.nodes[-1]:
+            kill_and_start(cluster, run, cluster.nodes[-1] if node == 1 else 1)
+
+
+def install_beside(cluster: Installed, run: Run, wheel: Path) -> None:
+    install, command = manual_steps("With pip: install beside running nodes")
+    for node in cluster.nodes:
+        cluster.put_wheel(node, wheel)
+        cluster.run_shell(node, install)
+    # The command below is the first user of the last node's admin port.
+    for node in cluster.nodes[:-1]:
+        check_late_code(cluster, node, cluster.first_wheel)
+    began = time.monotonic()
+    cluster.run_shell(1, f"{command} --yes -b {cluster.bootstrap}")
+    await_progress(cluster, run, 1, began, "node_restart")
+    for node in cluster.nodes:
+        check_late_code(cluster, node, wheel)
+
+
+def finalise(cluster: Served) -> None:
     for name, (_, highest) in SUPPORTED.items():
         cluster.ask("cluster", "features", "--set", f"{name}={highest}")
 
 
 def upgrade(folder: Path, commit: str, per_second: float = 300.0) -> bool:
-    """Whether the checker finds the history valid."""
-    with served(folder, "abc", SETTINGS, voters=3, commit=commit) as cluster:
+    """Whether the checker finds the history valid. Without ``commit``, the nodes start from this checkout."""
+    own = build_wheel(folder / "own")
+    if commit:
+        old, new, steps = build_wheel(folder / "earlier", commit), own, stop_install_start
+    else:
+        old, new, steps = own, build_next_wheel(folder / "next"), install_beside
+    with installed(folder, old, SETTINGS, registry=commit not in WITHOUT_REGISTRY) as cluster:
         create_topic(cluster.bootstrap, "idle", 3, 3)
+        if cluster.registry_ports:
+            create_validated_topic(cluster.bootstrap, f"http://127.0.0.1:{cluster.registry_ports[1]}", VALIDATED, 3)
         create_replicated(cluster, TOPIC, PARTITIONS)
         run = Run(cluster, folder, TOPIC, PARTITIONS)
-        upgrades = [partial(upgrade_node, cluster, run, node) for node in cluster.nodes]
-        judgement = soak(
-            run, upgrades, per_second=per_second, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {})
-        )
+        faults = [partial(steps, cluster, run, new), partial(finalise, cluster)]
+        judgement = soak(run, faults, per_second=per_second, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {}))
         (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
         pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
         print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")

@@ -50,7 +50,7 @@ cluster undrain 3
 cluster decommission 3  # node 3 leaves for good
 cluster replace 3 4  # node 4 takes over from node 3
 cluster restart  # all nodes, one at a time
-cluster upgrade --run 'ssh {host} ./upgrade.sh'
+cluster upgrade --run 'ssh root@{host} sh upgrade.sh'
 cluster elect  # the preferred replicas lead again
 cluster voters --add 4
 cluster features --set metadata.version=2

@@ -113,9 +113,7 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     more = [":" + address.rpartition(":")[2] for address in kafka[1:]]
     used = profiles.active_profile_name()
     to = "" if port == "9092" and not used else f" -b {kafka[0]}"
-    click.echo(
-        f"logeion {kept.version()}   {len(nodes)} nodes ready in {took:.1f} s   (Ctrl-C stops, data is kept)"
-    )
+    click.echo(f"logeion {kept.version()}   {len(nodes)} nodes ready in {took:.1f} s   (Ctrl-C stops, data is kept)")
     click.echo()
     lines = (
         ("Kafka", ", ".join([kafka[0], *more]), "any Kafka client, unmodified"),
