@@ -22,6 +22,7 @@ from tests.harness.registry import Rest
 from tests.harness.tools import ROOT
 from tests.harness.validated import check_validation, create_validated_topic
 
+DECODER = "logeion/wire/record_decoder.py"
 # It waits for a line before it uses its code. A fork and a new Python process do the same afterwards.
 PROGRAM = """
 import os, subprocess
@@ -128,3 +129,18 @@ def test_a_node_and_its_restarted_processes_work_while_every_file_is_broken(tmp_
         broker.must_have_no_traceback()
     finally:
         broker.destroy()
+
+
+def test_a_process_that_keeps_its_code_accepts_no_compiled_decoder_of_another_release(tmp_path: Path) -> None:
+    """The runner loads that decoder late, if the build's record has this fingerprint."""
+    shutil.copytree(ROOT / "logeion/builds", tmp_path / "logeion/builds")
+    write_files(tmp_path, {"logeion/__init__.py": "", "logeion/wire/__init__.py": "", DECODER: "first"})
+    program = f"""
+from logeion import builds
+builds.kept.keep_code()
+first = builds.decoder_fingerprint(builds.PACKAGE)
+with open({DECODER!r}, "w") as file:
+    file.write("second")
+assert builds.decoder_fingerprint() == first != builds.decoder_fingerprint(builds.PACKAGE)
+"""
+    subprocess.run([sys.executable, "-Sc", program], cwd=tmp_path, check=True, timeout=60)
