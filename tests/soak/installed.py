@@ -111,7 +111,7 @@ class Installed(Served):
 
     def program(self, node: int) -> Sequence[str]:
         """The node caches the bytecode that it needs. pip would take much longer, for all modules."""
-        return ["env", "PYTHONDONTWRITEBYTECODE=", str(self.host(node) / "venv/bin/logeion")]
+        return ["env", "PYTHONPATH=", "PYTHONDONTWRITEBYTECODE=", str(self.host(node) / "venv/bin/logeion")]
 
     def put_wheel(self, node: int, wheel: Path) -> None:
         """Makes it the only wheel on this host."""
@@ -122,7 +122,8 @@ class Installed(Served):
     def run_shell(self, node: int, line: str) -> None:
         """Runs the line on this node's host, to which ssh leads too. ``logeion`` is the command of this checkout."""
         path = os.pathsep.join([str(self.folder / "bin"), sysconfig.get_path("scripts"), os.environ["PATH"]])
-        environment = os.environ | {"PATH": path, "PIP_NO_INDEX": "1", "PIP_QUIET": "1", "PIP_COMPILE": "0"}
+        environment = os.environ | {"PATH": path, "PYTHONPATH": ""}
+        environment |= {"PIP_NO_INDEX": "1", "PIP_QUIET": "1", "PIP_COMPILE": "0"}
         request = self.host(node) / "request"
         actions = {"stop logeion\n": self.stop, "start logeion\n": self.launch}
         options = {"cwd": self.host(node), "env": environment, "stdin": subprocess.DEVNULL, "process_group": 0}
