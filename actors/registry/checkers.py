@@ -16,6 +16,7 @@ import subprocess
 import sys
 from typing import Protocol, TypeVar
 
+from logeion.builds import kept
 from logeion.schemas import SchemaError, SchemaLimitError
 
 from ..component import Component
@@ -44,9 +45,10 @@ class _Checker:
         self._socket, theirs = socket.socketpair()
         self._socket.setblocking(False)
         self.idle: asyncio.TimerHandle | None = None
-        # The child finds the modules where this process has found them, and not in the working directory.
+        # The child finds the dependencies where this process has found them, and not in the working directory.
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-        command, pipe = [sys.executable, "-P", "-m", checker.__name__, title], theirs.fileno()
+        program, self._unsent_code = kept.child_program(checker.__name__)
+        command, pipe = [*program, title], theirs.fileno()
         try:
             # A group of its own, so that a kill reaches the compiler that it may have started.
             self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment, process_group=0)
@@ -58,6 +60,9 @@ class _Checker:
 
     async def run_job(self, job: object) -> object:
         """Raises ``ConnectionError`` if the process ends."""
+        if self._unsent_code:
+            await asyncio.get_running_loop().sock_sendall(self._socket, self._unsent_code)
+            self._unsent_code = b""
         await asyncio.get_running_loop().sock_sendall(self._socket, checker.encode_frame(job))
         return pickle.loads(await self._read_exactly(int.from_bytes(await self._read_exactly(4))))
 
