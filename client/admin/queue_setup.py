@@ -7,7 +7,7 @@ import contextlib
 import logging
 import re
 import zlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from logeion.wire import errors
 
@@ -29,7 +29,10 @@ SAFE = {
 # A letter is larger than its job, and is not compressed. A broker writes no letter above this size.
 LETTER_BYTES = 16 * 2**20
 LETTERS_KEPT_MS = 90 * 24 * 3600 * 1000
-# How long the brokers may take to tell their retention of offsets.
+OFFSETS_KEPT, POLICY = "offsets.retention.minutes", "log.cleanup.policy"
+# The first of these that a broker has is its default retention. Logeion always has the first.
+RETENTION_UNITS_MS = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
+# How long the brokers may take to tell these settings.
 ASK_S = 10.0
 
 
@@ -37,6 +40,25 @@ def default_dead_letter_topic(group: str) -> str:
     """The default topic for a queue's dead letters. Not every name of a group fits into that of a topic."""
     plain = re.sub(r"[^A-Za-z0-9._-]", "-", group)[:200]
     return f"dlq.{group}" if plain == group else f"dlq.{plain}-{zlib.crc32(group.encode()):08x}"
+
+
+def choose_letters_retention_ms(brokers: Sequence[Mapping[str, str]]) -> int | None:
+    """The ``retention.ms`` of a new topic of dead letters, by the brokers' settings. None: it takes their default.
+
+    A topic's own value overrides the operator's default. So it gets one only if that is known to keep more.
+    """
+    if any("delete" not in broker.get(POLICY, "delete") for broker in brokers):
+        return -1  # by default no record expires here, but a topic of letters must have the policy "delete"
+    try:
+        defaults_ms = [
+            next(int(broker[key]) * unit for key, unit in RETENTION_UNITS_MS.items() if key in broker)
+            for broker in brokers
+        ]
+        # A redrive's position is a group's offset. A letter that outlives it would be sent again.
+        kept_ms = min(LETTERS_KEPT_MS, min(int(broker[OFFSETS_KEPT]) for broker in brokers) * 60_000)
+    except (StopIteration, KeyError, ValueError):  # no broker has answered, or one hides a setting
+        return None
+    return kept_ms if all(0 <= default_ms < kept_ms for default_ms in defaults_ms) else None
 
 
 class QueueSetup:
@@ -96,28 +118,27 @@ class QueueSetup:
                 ):
                     raise errors.RequestTimedOutError(f"broker {node} has not heard of {min(unknown)} yet")
 
-    async def _find_offsets_retention_ms(self) -> int | None:
-        """The shortest time for which a broker keeps offsets. None unless every registered broker tells it."""
-        minutes = []
+    async def _fetch_broker_retentions(self) -> list[dict[str, str]]:
+        """Each broker's settings about retention. Empty unless every registered broker tells them."""
+        brokers = []
         try:
             async with asyncio.timeout(ASK_S):
                 for broker in (await Operations(self._cluster).describe_cluster()).nodes:
                     if broker.fenced:
-                        return None
-                    found = await self._admin.broker_configs(broker.node, ["offsets.retention.minutes"])
-                    minutes.append(int(found[0].value or 0) if found else 0)
+                        return []
+                    found = await self._admin.broker_configs(broker.node, [OFFSETS_KEPT, POLICY, *RETENTION_UNITS_MS])
+                    brokers.append({setting.name: setting.value for setting in found if setting.value is not None})
         except (errors.LogeionError, TimeoutError):
-            return None
-        return min(minutes, default=0) * 60_000 or None
+            return []
+        return brokers
 
     async def _ensure_dead_letter_topic(self, name: str) -> None:
         try:
             await self._admin.topic(name)
         except errors.UnknownTopicOrPartitionError:
             configs = {TAKES_LETTERS: "true", "cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
-            # A redrive's position is a group's offset. A letter that outlives it would be sent again.
-            if offsets_kept_ms := await self._find_offsets_retention_ms():
-                configs["retention.ms"] = str(min(LETTERS_KEPT_MS, offsets_kept_ms))
+            if kept_ms := choose_letters_retention_ms(await self._fetch_broker_retentions()):
+                configs["retention.ms"] = str(kept_ms)
             with contextlib.suppress(errors.TopicAlreadyExistsError):
                 await self._admin.create_topic(name, configs=configs)
                 return

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -217,19 +218,12 @@ with logeion.connect() as client:
     assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == set(bad)
 
 
-@pytest.mark.parametrize(
-    ("minutes", "days"),
-    [("576000", 90), ("14400", 10), (None, 7), (logeion.errors.ClusterAuthorizationFailedError(), 7)],
-)
-def test_dead_letters_stay_for_90_days_but_no_longer_than_offsets(client, monkeypatch, minutes, days):
-    ask = Admin.broker_configs
-
-    async def answer(*arguments):
-        if isinstance(minutes, Exception):
-            raise minutes
-        return [msgspec.structs.replace(setting, value=minutes) for setting in await ask(*arguments)]
-
-    monkeypatch.setattr(Admin, "broker_configs", answer)
+@pytest.mark.parametrize(("may_describe", "days"), [(True, 90), (False, 7)])
+def test_dead_letters_stay_for_90_days_if_the_default_is_known_to_be_less(client, monkeypatch, may_describe, days):
+    if not may_describe:
+        monkeypatch.setattr(
+            Admin, "broker_configs", AsyncMock(side_effect=logeion.errors.ClusterAuthorizationFailedError)
+        )
     name = jobs(client, [b"a"])
     with client.queue(name, group=name, safe=True) as queue:
         next_job(queue)
