@@ -8,6 +8,19 @@ import importlib
 import sys
 from typing import Any
 
+from .member import log
+
+# The codes of a write to something read-only, in PostgreSQL and in MySQL.
+READ_ONLY_CODES = ("25006", 1290, 1792, 1836)
+CAUSES_MAX = 20
+# These return a row if the whole server is read-only. A session or a transaction that is read-only does not count.
+READ_ONLY_SERVER = {
+    "postgresql": "SELECT 1 FROM pg_settings WHERE name = 'default_transaction_read_only' "
+    "AND (pg_is_in_recovery() OR setting = 'on' AND source NOT IN ('session', 'client'))",
+    "mysql": "SHOW GLOBAL VARIABLES WHERE Value <> 'OFF' "
+    "AND Variable_name IN ('read_only', 'innodb_read_only', 'transaction_read_only', 'tx_read_only')",
+}
+
 
 def _find_connections() -> Any:
     """Django's connections, if the program has used them. Never imports or configures Django."""
@@ -15,23 +28,56 @@ def _find_connections() -> Any:
     return connections if connections is not None and "settings" in vars(connections) else None
 
 
-def close_broken_connections(has_failed: bool) -> None:
-    """Call this after a job, in its thread. Django connects again at the next query."""
+def close_broken_connections(failure: Exception | None) -> None:
+    """Call this after a job, in its thread, with the handler's exception. Django connects again at the next query.
+
+    A healthy connection stays open, because its session may have settings, locks and temporary tables.
+    """
     if (connections := _find_connections()) is None:
         return
     with contextlib.suppress(Exception):  # a lost connection may refuse to close, and Django drops it anyway
         opened = [its for its in connections.all(initialized_only=True) if its.connection is not None]
+        flagged = [connection for connection in opened if connection.errors_occurred]
         # A handler may catch the database's error. Other aliases may have lost the same server.
-        if not has_failed and not any(connection.errors_occurred for connection in opened):
+        if failure is None and not flagged:
             return
+        # The flag tells which alias has refused the write, unless a rollback has cleared it.
+        refusing = (flagged or opened) if _is_refused_write(failure) else []
         for connection in opened:
             if connection.in_atomic_block:
                 continue
-            # After a failover, the old server may still answer as a standby.
-            is_suspect = has_failed and connection.errors_occurred and connection.autocommit
             connection.errors_occurred = False
-            if is_suspect or not connection.is_usable():
-                connection.close()
+            if not connection.is_usable():
+                _close(connection, "it no longer works")
+            elif connection in refusing and _is_standby(connection):
+                _close(connection, "its server is read-only, as after a failover")
+
+
+def _close(connection: Any, reason: str) -> None:
+    log.warning(
+        "closing Django's connection %r, because %s: the next query gets a new session", connection.alias, reason
+    )
+    connection.close()
+
+
+def _is_refused_write(error: BaseException | None) -> bool:
+    """Looks at the causes too: Django wraps the driver's error, and the handler may wrap Django's."""
+    for _ in range(CAUSES_MAX):
+        if error is None:
+            break
+        codes = (getattr(error, "sqlstate", None), getattr(error, "pgcode", None), *error.args[:1])
+        if any(isinstance(code, str | int) and code in READ_ONLY_CODES for code in codes):
+            return True
+        error = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__ or error.__context__
+    return False
+
+
+def _is_standby(connection: Any) -> bool:
+    if not connection.autocommit or connection.vendor not in READ_ONLY_SERVER:
+        return False
+    with connection.cursor() as cursor:
+        cursor.execute(READ_ONLY_SERVER[connection.vendor])
+        return cursor.fetchone() is not None
 
 
 class AsyncConnections:
@@ -40,11 +86,15 @@ class AsyncConnections:
     def __init__(self) -> None:
         self._check: asyncio.Task[None] | None = None
 
-    def close_broken(self, has_failed: bool) -> None:
+    def close_broken(self, failure: Exception | None) -> None:
         """Queues one check at a time in that thread. No job waits for it, because another job may hang there."""
         if _find_connections() is not None and (self._check is None or self._check.done()):
-            in_thread = importlib.import_module("asgiref.sync").sync_to_async(close_broken_connections)
-            self._check = asyncio.create_task(in_thread(has_failed))
+            self._check = asyncio.create_task(self._close_in_thread(failure))
+
+    async def _close_in_thread(self, failure: Exception | None) -> None:
+        # asgiref refuses if this loop itself runs in that thread. No job can run a query there either.
+        with contextlib.suppress(RuntimeError):
+            await importlib.import_module("asgiref.sync").sync_to_async(close_broken_connections)(failure)
 
     def cancel_check(self) -> None:
         """Call this after the last job."""

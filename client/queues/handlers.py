@@ -39,15 +39,15 @@ def check_handler_result(result: object) -> None:
 
 
 @contextlib.contextmanager
-def guard_job_attempt(group: str, job: Job[Any, Any], clean_up: Callable[[bool], None]) -> Iterator[None]:
+def guard_job_attempt(group: str, job: Job[Any, Any], clean_up: Callable[[Exception | None], None]) -> Iterator[None]:
     """Like ``with job:``, but the handler's exception is logged instead of raised. ``clean_up`` learns of a failure."""
     try:
         with job:
             yield
     except _NotRunError:
         raise
-    except Exception:
+    except Exception as error:
         log.exception("queue %r: %r has failed", group, job)
-        clean_up(True)
+        clean_up(error)
     else:
-        clean_up(False)
+        clean_up(None)

@@ -86,6 +86,21 @@ def test_a_lost_connection_costs_a_django_worker_one_attempt(db, kind, logeion_b
     assert db.done() == ["healthy 1", "healthy 1", "raised 2", "raised 2"]
 
 
+@on("postgresql", pytest.param("mariadb", marks=pytest.mark.release))
+def test_a_django_worker_keeps_its_session_unless_the_server_is_read_only(db, kind, logeion_broker):
+    command = [sys.executable, "-m", "tests.database.django_sessions", json.dumps(django_settings(db, kind))]
+    done = subprocess.run([*command, logeion_broker.bootstrap], cwd=ROOT, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout) == {
+        "timeout": "kept",
+        "typo": "kept",
+        "read-only transaction": "kept",
+        "read-only server": "closed",
+        "read-only server in atomic": "closed",
+    }
+    assert done.stderr.count("because its server is read-only") == 2 and "deadlock" not in done.stderr
+
+
 def django_settings(db, kind, **more):
     url = urllib.parse.urlsplit(db.url)
     settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path[1:]}
