@@ -16,6 +16,7 @@ HAS_SNAPSHOT = "current_setting('transaction_isolation') IN ('repeatable read', 
 # A DO block takes no parameters, so the id is in a setting of the transaction.
 _LOCK = f"INSERT INTO {TABLE} VALUES (CAST(current_setting('logeion.lock_id') AS BIGINT)) {OR_LOCK}"
 LOCK_WITH_RETRY = f"DO $$ BEGIN {_LOCK}; EXCEPTION WHEN serialization_failure THEN {_LOCK}; END $$"
+MAY_RETRY = "EXISTS (SELECT 1 FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))"
 
 
 def lock_key(sql: Sql, key_hash: str) -> None:
@@ -35,9 +36,9 @@ def lock_key(sql: Sql, key_hash: str) -> None:
     kind = f"CAST(pg_typeof((CAST(NULL AS {TABLE})).id) AS TEXT)"
     row = f"CASE {kind} WHEN 'bigint' THEN CAST(? AS BIGINT) ELSE CAST(? AS BIGINT) END"
     lock = f"INSERT INTO {TABLE} SELECT {row} WHERE NOT {HAS_SNAPSHOT} {OR_LOCK}"
-    set_id = f"SELECT set_config('logeion.lock_id', CAST({row} AS TEXT), true) WHERE {HAS_SNAPSHOT}"
-    if sql.execute(f"WITH locked AS ({lock}) {set_id}", own, shared, own, shared):
-        sql.execute(LOCK_WITH_RETRY)
+    set_id = f"SELECT set_config('logeion.lock_id', CAST({row} AS TEXT), true), {MAY_RETRY} WHERE {HAS_SNAPSHOT}"
+    for _, may_retry in sql.execute(f"WITH locked AS ({lock}) {set_id}", own, shared, own, shared):
+        sql.execute(LOCK_WITH_RETRY if may_retry else _LOCK)
 
 
 class Sweeper:

@@ -126,6 +126,22 @@ def test_a_save_keeps_its_key_locked_although_a_sweep_deletes_the_row(db, level)
     assert db.count("logeion_outbox") == 2
 
 
+@pytest.mark.second_tier
+@on("postgresql")
+def test_a_role_without_plpgsql_saves_and_locks_under_repeatable_read(db):
+    db.ask("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC")
+    db.ask("GRANT ALL ON ALL TABLES IN SCHEMA public TO pg_monitor")
+    db.ask("GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO pg_monitor")
+    saver = db.open()
+    run(saver, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+    run(saver, "SET ROLE pg_monitor")  # any role that is no superuser
+    save_event(saver, "likes", b"", b"a")
+    with pytest.raises(Exception, match="lock timeout"):
+        save_event(impatient(db, "postgresql"), "likes", b"", b"a")
+    saver.commit()
+    assert db.count("logeion_outbox") == 1
+
+
 @pytest.mark.release
 @on("postgresql", "mariadb", "mysql")
 def test_writers_of_different_keys_never_fail_while_the_relay_deletes_their_locks(
