@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
 from ..arguments import with_argument_checks
-from ..consumer.forgotten import Finalizer
+from ..consumer.forgotten import Collectable, Finalizer
 from ..consumer.member import Callback
 from ..errors import ClosedError
 from ..net.cluster import Cluster, build_standalone_cluster
@@ -182,7 +182,7 @@ class Producer(CoreProducer):
                 await self._own_cluster.close()
 
 
-class Consumer(Subscriber[K, V]):
+class Consumer(Subscriber[K, V], Collectable):
     """Reads records: iterate over the consumer, or over its ``batches()``.
 
     A record counts as finished when the loop asks for the next one. The consumer starts when it is first asked for a
@@ -269,6 +269,7 @@ class Consumer(Subscriber[K, V]):
                 raise
         if self.member is not None and self._finalizer is None:
             self._finalizer = Finalizer(self, Consumer.close, asyncio.get_running_loop())
+            self._finalizer.watch_consumer(self)
             self._finalizer.watch_member(self.member)
         await super()._start()
         if self._open_clients is not None:

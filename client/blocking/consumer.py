@@ -13,7 +13,7 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, check_callbacks, to_topic_objects
 from ..arguments import coerce_argument, with_argument_checks
-from ..consumer.forgotten import Finalizer
+from ..consumer.forgotten import Collectable, Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
@@ -52,7 +52,7 @@ class Batch(list[Record[K, V]]):
         self._consumer._background.run_and_wait(self._consumer.subscriber.commit_to(self._ends))
 
 
-class Consumer(Generic[K, V]):
+class Consumer(Generic[K, V], Collectable):
     """Reads records: iterate over the consumer. A record counts as finished when the loop asks for the next one.
 
     Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
@@ -138,6 +138,7 @@ class Consumer(Generic[K, V]):
             loop.run_and_wait(cluster.close())
             raise
         self._own_cluster = cluster
+        self._close_when_collected()
 
     @classmethod
     def of(
@@ -210,6 +211,12 @@ class Consumer(Generic[K, V]):
             self._core.closing.raise_if_closing()
             self._started = True
             register_open_client(self.stand_in)
+            self._close_when_collected()
+
+    def _close_when_collected(self) -> None:
+        """Called once there is something to close. From then on, a callback that refers to the consumer keeps it."""
+        if self._finalizer is not None:
+            self._finalizer.watch_consumer(self)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
         self._core.usable()

@@ -16,11 +16,22 @@ from typing import Any, Generic, TypeVar
 from .. import clock
 from .member import Member, log
 
-T = TypeVar("T")
+T = TypeVar("T", bound="Collectable")
 # A new member warns when it has waited this long for another one that is not read.
 WARN_S = 5.0
 LOOK_S = 1.0
 _closing: set[asyncio.Task[None]] = set()
+
+
+class _Token:
+    """An object that is freed together with its consumer."""
+
+
+class Collectable:
+    """The base of a consumer that has a ``Finalizer``. The slot is the one attribute that the stand-in lacks."""
+
+    __slots__ = ("_token",)
+    _token: _Token
 
 
 class Finalizer(Generic[T]):
@@ -38,7 +49,18 @@ class Finalizer(Generic[T]):
         self.stand_in.__dict__ = consumer.__dict__ = dict(vars(consumer).items())
         self._close, self._loop, self._pid = close, loop, os.getpid()
         self._member: Member | None = None
-        self._finalize = weakref.finalize(consumer, self._on_garbage_collected)
+        self._finalize: weakref.finalize[[], _Token] | None = None
+
+    def watch_consumer(self, consumer: T) -> None:
+        """From now on, the consumer is closed when it is freed. Until then, nothing here keeps it alive."""
+        if self._finalize is not None:
+            return
+        # In a cycle, Python calls the callbacks of weak references first. The owner's ``__del__`` or ``finally`` comes
+        # later, and may still use the consumer. So the first callback only lets go of the token, which then lives
+        # until the consumer is really freed.
+        token = consumer._token = _Token()
+        weakref.finalize(consumer, id, token).atexit = False
+        self._finalize = weakref.finalize(token, self._on_garbage_collected)
         self._finalize.atexit = False
 
     def watch_member(self, member: Member | None) -> None:
@@ -49,7 +71,8 @@ class Finalizer(Generic[T]):
 
     def cancel(self) -> None:
         """Notes that the consumer is closed."""
-        self._finalize.detach()
+        if self._finalize is not None:
+            self._finalize.detach()
 
     def _on_garbage_collected(self) -> None:
         """Runs in any thread, between any two bytecodes, so it takes no lock."""

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import pickle
 import subprocess
 import sys
+import weakref
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import Mock
@@ -16,7 +18,7 @@ import pytest
 import logeion
 from logeion import aio
 from logeion.client.consumer import forgotten
-from logeion.compat.kafka import KafkaConsumer
+from logeion.compat.kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from tests.harness.polling import until
 
 pytestmark = pytest.mark.second_tier
@@ -100,14 +102,16 @@ def test_a_consumer_in_a_cycle_is_collected_for_the_one_that_waits(client: logei
 
 
 def test_the_stand_in_keeps_the_attributes_of_a_collected_cycle() -> None:
-    class Owner:
+    class Owner(forgotten.Collectable):
         def __init__(self) -> None:
             self.offsets = [1]
 
     cycle: list[Any] = [Owner()]
     cycle.append(cycle)
     loop = Mock()
-    stand_in = forgotten.Finalizer(cycle[0], Mock(), loop).stand_in
+    finalizer = forgotten.Finalizer(cycle[0], Mock(), loop)
+    finalizer.watch_consumer(cycle[0])
+    stand_in = finalizer.stand_in
     cycle[0].later = [2]
     del cycle
     gc.collect()
@@ -132,6 +136,84 @@ def test_a_batch_and_a_transaction_keep_their_consumer(client: logeion.Client, t
         del consumer
         producer.commit_transaction()
     next(client.consume(topic, group=topic, **SETTINGS).batches(max_records=1)).commit()
+    assert read_next_offset(client, topic) == 2
+
+
+def committed(client: logeion.Client, topic: str) -> int:
+    return sum(client.admin.group_offsets(topic).values())
+
+
+@pytest.mark.parametrize("is_kafka", [False, True])
+def test_an_owner_in_a_cycle_commits_before_its_consumer_is_closed(
+    client: logeion.Client, bootstrap: str, topic: str, is_kafka: bool
+) -> None:
+    class Owner:
+        def __init__(self, consumer: Any) -> None:
+            self.consumer, self.cycle = consumer, self
+            next(iter(consumer))
+
+        def __del__(self) -> None:
+            client.admin.topics()  # a close that was scheduled before has begun by now
+            self.consumer.commit()
+
+    settings = SETTINGS | {"enable_auto_commit": False}
+    if is_kafka:
+        Owner(KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, **settings))
+    else:
+        Owner(client.consume(topic, group=topic, **settings))
+    gc.collect()
+    assert committed(client, topic) == 1
+    until(lambda: not client.admin.group(topic).members, 60)
+
+
+def test_a_collected_async_generator_commits_in_its_cleanup(client: logeion.Client, bootstrap: str, topic: str) -> None:
+    """asyncio runs that cleanup in a task, after the collection has ended."""
+
+    async def read(own: Any, cycle: list[object], ended: asyncio.Event) -> Any:
+        async with own.consume(topic, group=topic, enable_auto_commit=False, **SETTINGS) as records:
+            try:
+                yield await anext(aiter(records))
+            finally:
+                try:
+                    await own.admin.topics()
+                    await records.commit()
+                finally:
+                    ended.set()
+
+    async def main() -> None:
+        async with asyncio.timeout(60), aio.connect(bootstrap) as own:
+            cycle: list[Any] = []
+            cycle.append(read(own, cycle, ended := asyncio.Event()))
+            await anext(cycle[0])
+            del cycle
+            gc.collect()
+            await ended.wait()
+
+    asyncio.run(main())
+    assert committed(client, topic) == 1
+
+
+def test_an_unstarted_consumer_is_freed_although_its_callback_refers_to_it(client: logeion.Client, topic: str) -> None:
+    def make() -> weakref.ref[Any]:
+        consumer: Any = client.consume(topic, group=topic, on_revoked=lambda partitions: consumer.commit())
+        return weakref.ref(consumer)
+
+    made = make()
+    until(lambda: gc.collect() >= 0 and made() is None, 20)
+
+
+def test_group_metadata_keeps_its_consumer_in_the_group(client: logeion.Client, bootstrap: str, topic: str) -> None:
+    consumer = KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, enable_auto_commit=False, **SETTINGS)
+    next(consumer)
+    metadata, dropped = consumer.group_metadata(), weakref.ref(consumer)
+    del consumer
+    assert dropped() and repr(pickle.loads(pickle.dumps(metadata))) == repr(metadata)
+    with contextlib.closing(KafkaProducer(bootstrap_servers=bootstrap, transactional_id=topic)) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send_offsets_to_transaction({TopicPartition(topic, 0): OffsetAndMetadata(2, "", -1)}, metadata)
+        producer.commit_transaction()
+    del metadata
     assert read_next_offset(client, topic) == 2
 
 

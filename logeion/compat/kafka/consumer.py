@@ -20,7 +20,7 @@ from logeion.client.blocking.consumer import wrap_rebalance_callback
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.commits import Commits
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
-from logeion.client.consumer.forgotten import Finalizer
+from logeion.client.consumer.forgotten import Collectable, Finalizer
 from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.consumer.spans import HandedSpans
 from logeion.client.consumer.tasks import cancel_and_wait, start_unlogged_task
@@ -99,7 +99,19 @@ class _Raw(Topic[Any, Any]):
         )
 
 
-class KafkaConsumer(Iterator[ConsumerRecord]):
+class _MemberMetadata(ConsumerGroupMetadata):
+    """Keeps its consumer alive. A collected consumer leaves its group, and the broker then refuses this identity."""
+
+    consumer: KafkaConsumer
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ConsumerGroupMetadata, tuple(self)
+
+    def __repr__(self) -> str:
+        return repr(ConsumerGroupMetadata(*self))
+
+
+class KafkaConsumer(Iterator[ConsumerRecord], Collectable):
     """kafka-python's consumer, with its settings. Use it in one thread. Heartbeats do not depend on ``poll``.
 
     These differ from kafka-python 3:
@@ -154,6 +166,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._spans = HandedSpans(self._group)
         self._gone = False
         self._finalizer = Finalizer(self, KafkaConsumer._close_abandoned, self._background.loop)
+        self._finalizer.watch_consumer(self)
         stand_in = self._finalizer.stand_in
         self._commits = Commits(self._group or "", stand_in._commit_as_non_member)  # a member has its own
         register_open_client(stand_in)
@@ -649,11 +662,13 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         return {partition.index for partition in info.partitions}
 
     def group_metadata(self) -> ConsumerGroupMetadata:
-        """The consumer's identity in its group."""
+        """The consumer's identity in its group. The consumer is not garbage collected while you hold the result."""
         member = self._core.member if self._core is not None else None
         if member is None:
             return ConsumerGroupMetadata(self._group)
-        return ConsumerGroupMetadata(self._group, *member.membership_identity)
+        metadata = _MemberMetadata(self._group, *member.membership_identity)
+        metadata.consumer = self
+        return metadata
 
     def bootstrap_connected(self) -> bool:
         """Whether a broker was found: True until ``close``, because the constructor connects."""
