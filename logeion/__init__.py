@@ -12,6 +12,8 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
+from .late_imports import register_fork_hook as _register_fork_hook
+
 if TYPE_CHECKING:
     from logeion.client.blocking.client import Admin as Admin
     from logeion.client.blocking.client import Client as Client
@@ -103,6 +105,8 @@ _HOMES = {
 # Type checkers cannot read a computed list. They follow the imports above.
 if not TYPE_CHECKING:
     __all__ = sorted(_HOMES)
+
+_register_fork_hook()
 
 
 def __getattr__(name: str) -> object:

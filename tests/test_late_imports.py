@@ -85,6 +85,54 @@ def test_a_late_part_of_the_client_waits_for_the_import_of_schemas(part, moment)
     race("logeion.schemas", moment, first, second, "logeion.connect")
 
 
+FORK = """
+import os, signal, sys, threading
+import logeion
+import logging  # its hook for forks must not run before ours: the paused import needs its lock
+{prepare}
+paused, resumed = threading.Event(), threading.Event()
+
+def pause(event, details):
+    if {condition} and not paused.is_set():
+        paused.set()
+        assert resumed.wait(60)
+
+sys.addaudithook(pause)
+thread = threading.Thread(target=lambda: {work})
+thread.start()
+assert paused.wait(60), "the thread has not come to its pause"
+threading.Timer(0.2, resumed.set).start()  # nothing may happen: the main thread comes to its fork
+if not (child := os.fork()):
+    signal.alarm(30)
+    {work}
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0, "the child hangs"
+"""
+LOOP = "from logeion.client.blocking.background import get_background_loop"
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize(
+    ("prepare", "work", "condition"),
+    [
+        ("", "logeion.connect", "event == 'import' and details[0] == 'asyncio'"),
+        ("", "__import__('logeion.aio')", "event == 'import' and details[0] == 'msgspec'"),
+        (
+            "from logeion.wire import compression",
+            "compression._import_cramjam()",
+            "event == 'import' and details[0] == 'cramjam.cramjam'",
+        ),
+        (LOOP, "get_background_loop()", "event == 'socket.__new__'"),
+    ],
+    ids=["name", "module", "library", "loop"],
+)
+def test_a_child_that_is_forked_beside_a_starting_thread_can_start_too(prepare, work, condition):
+    program = FORK.format(prepare=prepare, work=work, condition=condition)
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 CONSOLE = """
 import logeion.actors.node.http.routes
 from logeion.actors.node.http.admin_routes import import_route_module

@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 from .. import clock
 from ..errors import CallbackWaitError, ClosedError
@@ -50,6 +50,13 @@ class Closable(Protocol):
     """A producer or consumer that must be closed when the interpreter exits."""
 
     def close_at_exit(self, timeout_s: float) -> None: ...
+
+
+@runtime_checkable
+class Flushable(Protocol):
+    """A producer, whose records must be sent before a child of Celery exits."""
+
+    def flush_at_exit(self, timeout_s: float) -> None: ...
 
 
 class _Job(Generic[T]):
@@ -156,9 +163,7 @@ class Background:
             )
 
     def forked(self) -> None:
-        """Replaces the lock in a forked child: another thread of the parent may have held it."""
-        global _lock
-        _lock = threading.Lock()
+        """Has nothing to undo. The loop is registered so that a forked child does not garbage collect it."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         raise not_picklable_error()
@@ -256,6 +261,16 @@ _current: Background | None = None
 _open: dict[int, Closable] = {}
 
 
+def _replace_lock_in_child() -> None:
+    """Another thread of the parent may have held the lock, also while it made the first loop."""
+    global _lock
+    _lock = threading.Lock()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_replace_lock_in_child)
+
+
 def _relay_loop_thread_logs(record: logging.LogRecord) -> bool:
     """A logger's filter, which hands the records of the client's own thread to the ``LogRelay``."""
     current = _current
@@ -314,13 +329,25 @@ def unregister_client(client: Closable) -> None:
 
 
 def _register_worker_exit_hook() -> None:
-    """Registers the exit handler with ``multiprocessing``, if this process is one of its workers.
-
-    A forked worker does not call Python's own exit handlers.
-    """
+    """Registers exit handlers with ``multiprocessing`` and Celery, whose forked workers do not call Python's own."""
     process, util = sys.modules.get("multiprocessing.process"), sys.modules.get("multiprocessing.util")
     if process is not None and util is not None and process.parent_process() is not None:
         util.Finalize(None, _close_clients_at_exit, exitpriority=0)
+    if (signal := getattr(sys.modules.get("celery.signals"), "worker_process_shutdown", None)) is not None:
+        # A child inherits its parent's receivers. Ours moves behind them, because they may send records.
+        signal.disconnect(_flush_producers_at_exit)
+        signal.connect(_flush_producers_at_exit)
+
+
+def _flush_producers_at_exit(**_: object) -> None:
+    """Closes nothing, because a later receiver of Celery's signal may still use its client."""
+    if _current is None or _current.is_in_forked_child:
+        return
+    until = clock.now() + EXIT_S
+    for client in reversed(list(_open.values())):
+        if isinstance(client, Flushable):
+            client.flush_at_exit(max(until - clock.now(), 0.0))
+    _current.logs.wait_until_handled(EXIT_LOG_S)
 
 
 @atexit.register

@@ -569,6 +569,14 @@ class Producer:
         except (LogeionError, CancelledError) as error:
             log.warning("a producer could not be closed at exit: %s", error)
 
+    def flush_at_exit(self, timeout_s: float) -> None:
+        """Internal: sends what it can before the process ends without a close, and logs what it could not send."""
+        with contextlib.suppress(TimeoutError, LogeionError):
+            self._wait_for_acks(timeout_s)
+        if left := self._unacknowledged_count():
+            log.warning("a producer's process exits, and %d of its records are not acknowledged", left)
+        self._core.failures.log_now()
+
     def _unacknowledged_count(self) -> int:
         return len(self._stage) + self._core.unacknowledged
 

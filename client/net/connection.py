@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import encodings.idna  # noqa: F401  # else the first lookup of a name imports it, and a fork would not wait for that
 import os
 import socket
 import ssl

@@ -257,3 +257,67 @@ def test_a_child_that_a_thread_forked_ends_when_the_thread_does(bootstrap: str, 
     command = [sys.executable, FORK_WARNING, "-c", BY_A_THREAD, bootstrap, topic]
     done = subprocess.run(command, capture_output=True, text=True, timeout=40)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+CELERY = """
+import functools, sys, logeion
+from celery import Celery, signals
+
+bootstrap, topic = sys.argv[1:]
+app = Celery(broker="memory://")
+
+@functools.cache
+def producer():
+    made = logeion.Producer(bootstrap_servers=bootstrap, linger_ms=100_000)
+    # This receiver runs after Logeion's, and must find the producer open.
+    signals.worker_process_shutdown.connect(lambda **_: (made.send(topic, b"later"), made.flush()), weak=False)
+    return made
+
+@functools.cache
+def unflushed():
+    return logeion.Producer(bootstrap_servers=bootstrap, linger_ms=100_000)
+
+@signals.worker_process_shutdown.connect
+def say_goodbye(**_):
+    if unflushed.cache_info().currsize:
+        unflushed().send(topic, b"earlier")
+
+@app.task
+def order():
+    producer()
+    unflushed().send(topic, b"task")
+
+order.delay()
+app.worker_main("worker -c 1 --max-tasks-per-child 1 --without-gossip --without-mingle --without-heartbeat".split())
+"""
+
+
+def test_a_child_of_celery_sends_its_records_before_it_is_replaced(bootstrap: str, topic: str) -> None:
+    with subprocess.Popen([sys.executable, "-c", CELERY, bootstrap, topic]) as worker:
+        try:
+            with logeion.connect(bootstrap) as client, client.consume(topic, auto_offset_reset="earliest") as records:
+                sent = [record and record.value for record in (records.poll(60) for _ in range(3))]
+        finally:
+            worker.terminate()
+    assert sent == [b"task", b"earlier", b"later"]
+
+
+UNANSWERED = """
+import logging, os, sys, logeion
+from celery import signals
+from logeion.client.blocking import background
+
+logging.basicConfig()
+background.EXIT_S = 0.2
+logeion.Producer(bootstrap_servers=sys.argv[1], max_block_ms=100_000).send(sys.argv[2], b"lost")
+signals.worker_process_shutdown.send(None)
+os._exit(0)
+"""
+
+
+def test_a_child_of_celery_logs_the_records_that_it_could_not_send(logeion_broker: Any, faults: Any) -> None:
+    topic = logeion_broker.topic()
+    faults.delay("Produce", 100)
+    command = [sys.executable, "-c", UNANSWERED, logeion_broker.bootstrap, topic]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert "1 of its records are not acknowledged" in done.stderr
