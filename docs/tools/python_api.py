@@ -140,6 +140,7 @@ class Api:
     def of_class(self, name: str, kind: type, *, imported: bool = False) -> Iterator[str]:
         bases = list(filter(is_ours, kind.__mro__))
         own = {n: field for n, field in fields(kind).items() if not field.doc.startswith(INTERNAL)}
+        private = {base.__name__ for base in bases[1:]}
         node = definition(kind)
         methods = methods_of(kind)
         yield f"## class `{name}`"
@@ -147,8 +148,7 @@ class Api:
         facts = {
             "Module": [kind.__module__] * imported,
             "Base": [base.__name__ for base in bases[1:] if base in self.links][:1]
-            if bases[1:]
-            else list(map(ast.unparse, node.bases)),
+            or [text for text in map(ast.unparse, node.bases) if text.partition("[")[0] not in private],
             "Members": list(getattr(kind, "__members__", ())),
             "Supports": [syntax for method, syntax in SYNTAX.items() if method in methods],
         }

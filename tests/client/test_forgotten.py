@@ -185,6 +185,7 @@ def test_a_collected_async_generator_commits_in_its_cleanup(client: logeion.Clie
             cycle: list[Any] = []
             cycle.append(read(own, cycle, ended := asyncio.Event()))
             await anext(cycle[0])
+            await own.admin.topics()  # meanwhile asyncio closes the consumer's own iterator, which refers to it
             del cycle
             gc.collect()
             await ended.wait()
