@@ -123,14 +123,58 @@ LOOP = "from logeion.client.blocking.background import get_background_loop"
             "event == 'import' and details[0] == 'cramjam.cramjam'",
         ),
         (LOOP, "get_background_loop()", "event == 'socket.__new__'"),
+        ("", "logeion.late_imports.import_for_lookups()", "event == 'import' and details[0] == 'queue'"),
+        pytest.param(
+            "",
+            "__import__('logeion.streams.cluster.stop_signals')",
+            "event == 'import' and details[0] == 'msgspec'",
+            marks=pytest.mark.release,
+        ),
     ],
-    ids=["name", "module", "library", "loop"],
+    ids=["name", "module", "library", "loop", "executors", "signals"],
 )
 def test_a_child_that_is_forked_beside_a_starting_thread_can_start_too(prepare, work, condition):
-    program = FORK.format(prepare=prepare, work=work, condition=condition)
+    check_silent_exit(FORK.format(prepare=prepare, work=work, condition=condition))
+
+
+def check_silent_exit(program, folder=None):
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+COLLECTED = """
+import gc, os, signal, threading, logeion
+signal.alarm(60)
+for allocations in range(1, 30):
+    gc.collect(0)
+    cycle = [threading.local()]  # freeing it takes the lock of the interpreter's list of threads
+    cycle.append(cycle)
+    del cycle
+    gc.set_threshold(allocations)
+    os.waitpid(os.fork() or os._exit(0), 0)
+    gc.set_threshold(700)
+assert gc.isenabled()
+"""
+
+
+@pytest.mark.second_tier
+def test_a_garbage_collection_at_any_moment_of_a_fork_is_harmless():
+    check_silent_exit(COLLECTED)
+
+
+@pytest.mark.second_tier
+def test_an_import_before_gevents_patches_leaves_the_executors_unloaded():
+    """Up to gevent 26.7 their lock would stay a native one, on which two greenlets deadlock."""
+    check_silent_exit("import sys, logeion; logeion.connect; assert 'concurrent.futures.thread' not in sys.modules")
+
+
+@pytest.mark.second_tier
+def test_a_fork_does_not_wait_for_the_import_of_the_users_program(tmp_path):
+    body = "thread = threading.Thread(target=lambda: os.fork() or os._exit(0))\nthread.start()\nthread.join()"
+    (tmp_path / "app.py").write_text(f"import os, threading\n{body}")
+    prepare = "import click; from logeion.cli.kit.user_code import import_object"
+    check_silent_exit(f"{prepare}\nwith click.Context(click.Command('run')): import_object('app', 'thread')", tmp_path)
 
 
 CONSOLE = """

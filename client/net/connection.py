@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import encodings.idna  # noqa: F401  # else the first lookup of a name imports it, and a fork would not wait for that
 import os
 import socket
 import ssl
@@ -21,6 +20,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple, cast
 
 from logeion.addresses import canonical_host, is_loopback
+from logeion.late_imports import import_for_lookups
 from logeion.wire.apis import APIS, DESCRIBE_TIERS, OWN_KEYS_FROM, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.copies import MIRROR_VERSION
@@ -125,6 +125,7 @@ class Connection(asyncio.BufferedProtocol):
         Raises ConnectError (refused, not resolved, no answer in time, not trusted, or not a Kafka broker),
         SaslAuthenticationFailedError and UnsupportedSaslMechanismError.
         """
+        import_for_lookups()
         loop = asyncio.get_running_loop()
         try:
             async with clock.timeout(timeout_s):

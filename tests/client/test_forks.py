@@ -194,6 +194,8 @@ def test_workers_that_were_forked_connect_anew(bootstrap: str, topic: str) -> No
 FORK_WARNING = "-Wignore:This process:DeprecationWarning"
 PRELOADED = """
 import gc, os, sys, logeion
+from logeion.client.blocking.background import get_background_loop
+get_background_loop().loop.slow_callback_duration = float("inf")  # -X dev would log each pause of a busy machine
 client = logeion.connect(sys.argv[1])
 producer = client.producer(linger_ms=500)
 producer.send(sys.argv[2], b"0").result(10)

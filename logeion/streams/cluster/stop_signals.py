@@ -46,7 +46,8 @@ def _block_stop_signals() -> None:
 
 
 def _unblock_stop_signals() -> None:
-    signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
+    if hasattr(_forking, "mask"):  # not if the fork has waited for the import of this module
+        signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
 
 
 def _after_fork_in_child() -> None:
