@@ -30,8 +30,8 @@ class _Token:
 class Collectable:
     """The base of a consumer that has a ``Finalizer``. The slot is the one attribute that the stand-in lacks."""
 
-    __slots__ = ("_token",)
-    _token: _Token
+    __slots__ = ("_finalizer_token",)
+    _finalizer_token: _Token
 
 
 class Finalizer(Generic[T]):
@@ -58,7 +58,7 @@ class Finalizer(Generic[T]):
         # In a cycle, Python calls the callbacks of weak references first. The owner's ``__del__`` or ``finally`` comes
         # later, and may still use the consumer. So the first callback only lets go of the token, which then lives
         # until the consumer is really freed.
-        token = consumer._token = _Token()
+        token = consumer._finalizer_token = _Token()
         weakref.finalize(consumer, id, token).atexit = False
         self._finalize = weakref.finalize(token, self._on_garbage_collected)
         self._finalize.atexit = False
