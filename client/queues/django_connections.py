@@ -41,8 +41,7 @@ def close_broken_connections(failure: Exception | None) -> None:
         # A handler may catch the database's error. Other aliases may have lost the same server.
         if failure is None and not flagged:
             return
-        # The flag tells which alias has refused the write, unless a rollback has cleared it.
-        refusing = (flagged or opened) if _is_refused_write(failure) else []
+        refusing = [] if failure is None else _find_refusing(failure, flagged, opened)
         for connection in opened:
             if connection.in_atomic_block:
                 continue
@@ -60,16 +59,27 @@ def _close(connection: Any, reason: str) -> None:
     connection.close()
 
 
-def _is_refused_write(error: BaseException | None) -> bool:
-    """Looks at the causes too: Django wraps the driver's error, and the handler may wrap Django's."""
-    for _ in range(CAUSES_MAX):
-        if error is None:
-            break
-        codes = (getattr(error, "sqlstate", None), getattr(error, "pgcode", None), *error.args[:1])
-        if any(isinstance(code, str | int) and code in READ_ONLY_CODES for code in codes):
-            return True
+def _find_refusing(failure: Exception, flagged: list[Any], opened: list[Any]) -> list[Any]:
+    """The connections that may have refused a write."""
+    causes = _list_causes(failure)
+    if any(_is_refused_write(error) for error in causes):
+        return flagged or opened  # the flag tells the alias, unless a rollback has cleared it
+    # If the handler has dropped the database's error, nothing tells what that was.
+    return [] if any(isinstance(error, sys.modules["django.db"].Error) for error in causes) else flagged
+
+
+def _list_causes(error: BaseException | None) -> list[BaseException]:
+    """The error and its causes: Django wraps the driver's error, and the handler may wrap Django's."""
+    causes: list[BaseException] = []
+    while error is not None and len(causes) < CAUSES_MAX:
+        causes.append(error)
         error = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__ or error.__context__
-    return False
+    return causes
+
+
+def _is_refused_write(error: BaseException) -> bool:
+    codes = (getattr(error, "sqlstate", None), getattr(error, "pgcode", None), *error.args[:1])
+    return any(isinstance(code, str | int) and code in READ_ONLY_CODES for code in codes)
 
 
 def _is_standby(connection: Any) -> bool:

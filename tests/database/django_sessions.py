@@ -46,6 +46,12 @@ def write_to_read_only_server(block=contextlib.nullcontext):
         raise ValueError("the handler's own error") from error
 
 
+def fail_without_cause(query):
+    with contextlib.suppress(django.db.Error):
+        run(query)
+    raise ValueError("the handler's own error")
+
+
 @contextlib.contextmanager
 def read_only_server():
     """Django's next session finds the database read-only."""
@@ -87,10 +93,13 @@ def main(database, bootstrap):
         fates = {
             "timeout": fate_of_session(client, time_out),
             "typo": fate_of_session(client, lambda: run("SELEKT 1")),
+            "typo without cause": fate_of_session(client, lambda: fail_without_cause("SELEKT 1")),
             "read-only transaction": fate_of_session(client, write_in_read_only_transaction),
         }
         with read_only_server():
             fates["read-only server"] = fate_of_session(client, write_to_read_only_server)
+            fates["read-only server without cause"] = fate_of_session(client, lambda: fail_without_cause(WRITE))
+            fates["typo on a read-only server"] = fate_of_session(client, lambda: run("SELEKT 1"))
             in_atomic = fate_of_session(client, lambda: write_to_read_only_server(transaction.atomic))
             fates["read-only server in atomic"] = in_atomic
         # A queue of asyncio in the very thread in which Django runs the queries of coroutines.

@@ -95,10 +95,13 @@ def test_a_django_worker_keeps_its_session_unless_the_server_is_read_only(db, ki
         "timeout": "kept",
         "typo": "kept",
         "read-only transaction": "kept",
+        "typo without cause": "kept",
+        "typo on a read-only server": "kept",
         "read-only server": "closed",
+        "read-only server without cause": "closed",
         "read-only server in atomic": "closed",
     }
-    assert done.stderr.count("because its server is read-only") == 2 and "deadlock" not in done.stderr
+    assert done.stderr.count("because its server is read-only") == 3 and "deadlock" not in done.stderr
 
 
 def django_settings(db, kind, **more):
