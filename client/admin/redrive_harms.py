@@ -1,8 +1,10 @@
-"""The check before a redrive, which the command and the console share."""
+"""The checks before a redrive, which the command and the console share."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import time
 from collections.abc import Callable, Iterable
 from typing import cast
 
@@ -10,14 +12,21 @@ from logeion.wire import apis, errors
 from logeion.wire.receipts import is_receipt_group
 from logeion.wire.schema.groups import HiddenReaders
 
+from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import for_each_concurrently
 from ..net.cluster import Cluster
+from ..positions import TopicPartition
 from .admin import Admin
 from .groups import LIST_GROUPS, GroupListing
-from .queues import SHARE
+from .places import Place, resolve_target_offsets
+from .queue_setup import ASK_S, OFFSETS_KEPT
+from .queues import DEAD_LETTER_TOPIC, SHARE
+from .redrive import progress_group_id
 
 # Idle groups cause only a warning, so no more than these are read.
 IDLE_MAX = 1_000
+# Assumed if the brokers do not tell their retention of offsets. It is the default of Kafka and of Logeion 0.3.0.
+OFFSETS_KEPT_MINUTES = 7 * 24 * 60
 _HIDDEN = "groups that this user may not describe"
 
 
@@ -58,6 +67,35 @@ async def find_redrive_side_effects(
         if "compact" in settings.get("cleanup.policy", ""):
             harms.append(f"topic {topic!r} is compacted, so an old job would replace the newest record of its key")
     return harms
+
+
+async def warn_of_expired_position(cluster: Cluster, name: str, warn: Callable[[str], object]) -> None:
+    """Warns of letters of queue ``name`` that a redrive may have sent before its offsets expired. Does not raise."""
+    admin, group = Admin(cluster), progress_group_id(name)
+    try:
+        topic = next(row.value or "" for row in await admin.queue_configs(name) if row.name == DEAD_LETTER_TOPIC)
+        partitions = {TopicPartition(topic, row.index) for row in (await cluster.topic(topic)).partitions}
+        if not (unmarked := partitions.difference(await GroupOffsets(cluster).fetch_offsets(group))):
+            return
+        minutes = await _fetch_offsets_kept_minutes(cluster)
+        recent = Place(time_ms=max(int(time.time() * 1000) - minutes * 60_000, 0))
+        first_recent = await resolve_target_offsets(cluster, unmarked, recent)
+    except errors.LogeionError as error:
+        warn(f"the age of the letters is unknown, so an earlier redrive may have sent the oldest: {error}")
+        return
+    if any(placed.offset > placed.start for placed in first_recent.values()):
+        warn(
+            f"topic {topic!r} has letters that are older than {minutes / 1440:g} days, and offsets of group {group!r} "
+            "may have expired since: if an earlier redrive has sent these letters, they are sent again"
+        )
+
+
+async def _fetch_offsets_kept_minutes(cluster: Cluster) -> int:
+    found = []
+    with contextlib.suppress(errors.LogeionError, TimeoutError):
+        async with asyncio.timeout(ASK_S):
+            found = await Admin(cluster).broker_configs(min(cluster.metadata.brokers), [OFFSETS_KEPT])
+    return next((int(setting.value) for setting in found if setting.value), OFFSETS_KEPT_MINUTES)
 
 
 async def _topics_read_by_group(admin: Admin, group: GroupListing) -> set[str] | None:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
-from logeion import Client, ClientError, Topic, TopicPartition, aio, connect
+from logeion import Client, ClientError, Topic, TopicPartition, aio, connect, errors
 from logeion.client.admin import group_lock
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.redrive import Redrive
+from logeion.client.admin.redrive_harms import warn_of_expired_position
 from logeion.client.consumer.scan import Scan
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
@@ -181,6 +185,45 @@ def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: s
     sent = logeion(bootstrap, "queue", "redrive", name, "--to", retries, "--yes")
     assert sent.returncode == 1 and "1 dead letter cannot be sent" in sent.stderr
     assert records(client, retries, 1)[0].value == b"kept"
+
+
+@pytest.mark.skipif(not ON_LOGEION, reason="Apache Kafka keeps offsets for another time")
+def test_redrive_warns_of_letters_that_are_older_than_offsets_last(
+    bootstrap: str, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = jobs(client, [b"a"])
+    letters = keep_dead_letters(client, name, copies=True)
+    client.admin.alter_topic(letters, set_values={"retention.ms": -1})
+    reject(client, name, name, 1)
+    (letter,) = records(client, letters, 1)
+
+    def add_letter(days_old: int) -> None:
+        with client.producer() as producer:
+            written_ms = int(time.time() * 1000) - days_old * 86_400_000
+            sent = producer.send(letters, letter.value, headers=letter.headers, timestamp_ms=written_ms)
+            client.admin.delete_records(letters, 0, sent.result(PATIENCE_S).offset)
+
+    def find_warnings() -> list[str]:
+        async def check() -> None:
+            async with aio.connect(bootstrap) as own:
+                await warn_of_expired_position(own.cluster, name, warnings.append)
+
+        warnings: list[str] = []
+        asyncio.run(check())
+        return warnings
+
+    add_letter(399)
+    assert not find_warnings()
+    with monkeypatch.context() as patch:
+        patch.setattr(Admin, "broker_configs", AsyncMock(side_effect=errors.ClusterAuthorizationFailedError))
+        assert "older than 7 days" in find_warnings()[0]
+        patch.setattr(Admin, "queue_configs", AsyncMock(side_effect=errors.RequestTimedOutError))
+        assert "age of the letters is unknown" in find_warnings()[0]
+    add_letter(401)
+    sent = logeion(bootstrap, "queue", "redrive", name, "--force", "--yes")
+    assert sent.returncode == 0 and sent.stderr.count("older than 400 days") == 1
+    add_letter(401)
+    assert not find_warnings(), "the redrive has a position now"
 
 
 def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, client: Client) -> None:

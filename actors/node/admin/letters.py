@@ -9,7 +9,7 @@ from msgspec import Meta
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.letters import newest_dead_letters
 from logeion.client.admin.redrive import Redrive, Redriven, progress_group_id
-from logeion.client.admin.redrive_harms import find_redrive_side_effects
+from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
 from logeion.client.net.cluster import Cluster
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError
@@ -82,6 +82,8 @@ async def redrive_dead_letters(kafka: Kafka, call: Call) -> object:
     for topic in result.sent:
         kafka.users.require_named_permission(call, WRITE, TOPIC, topic)
     warnings: list[str] = []
+    if result.sent:
+        await kafka.run_query(call, lambda cluster: warn_of_expired_position(cluster, name, warnings.append))
 
     async def find_side_effects(cluster: Cluster) -> list[str]:
         return await find_redrive_side_effects(cluster, name, result.sent, warnings.append)

@@ -325,14 +325,17 @@ def redrive(
 
     async def plan_redrive(cluster: Cluster) -> tuple[Redriven, list[str]]:
         from logeion.client.admin.admin import Admin
-        from logeion.client.admin.redrive_harms import find_redrive_side_effects
+        from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
 
         admin = Admin(cluster)
         await _require_queue(admin, name)
         found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
-        return found, [] if force else await find_redrive_side_effects(
-            cluster, name, found.sent, lambda text: print_err(f"warning: {text}")
-        )
+        if found.sent:
+            await warn_of_expired_position(cluster, name, warn)
+        return found, [] if force else await find_redrive_side_effects(cluster, name, found.sent, warn)
+
+    def warn(text: str) -> None:
+        print_err(f"warning: {text}")
 
     result, harms = run_with_cluster_client(bootstrap, timeout_s, plan_redrive)
     if harms:
