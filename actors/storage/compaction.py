@@ -10,7 +10,7 @@ from functools import partial
 
 from logeion.log.cleaner.compaction import compaction, count_dirty_bytes, is_compaction_due
 from logeion.log.config import LONG_MAX
-from logeion.log.disk.store import DamageError
+from logeion.log.disk.store import DamageError, is_disk_full
 from logeion.log.log import Log
 from logeion.log.steps import Claim, Need, Steps, Syncs, Wait
 from logeion.log.writer.appender import early_roll_bytes
@@ -30,6 +30,8 @@ CHECK_S = 15.0
 # Only an attempt shows the size of a copy, and a copy that does not fit takes the producers' room. So the next attempt
 # waits until the room has grown by this factor, or for this long.
 MORE_ROOM, NO_ROOM_S = 1.25, 3600.0
+# The longest such wait after a write has found no space. The cause may be a quota, which the room does not show.
+FULL_S = CHECK_S
 # A new coordinator reads its whole log, and compaction skips the active segment. So in these topics that segment is
 # closed once it has this many bytes, and more than all closed segments together.
 REPLAYED_TOPICS, REPLAYED_BYTES = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC), 1024 * 1024
@@ -161,6 +163,8 @@ class Compaction(Component):
         except StorageError as error:
             self._soon = False
             log.warning("compaction of %s: %s", self._name, error)
+            if is_disk_full(error):
+                self._wait_for_more_room(FULL_S)
             if self._log.fatal_error is not None or isinstance(error, DamageError):
                 self._fatal(error)
         self._stop_measuring()
@@ -235,6 +239,10 @@ class Compaction(Component):
         room = self._room()
         return min(early_roll_bytes(self._log.config, self._log.size, room), room // 2)
 
+    def _wait_for_more_room(self, most_s: float) -> None:
+        self._room_needed = max(self._room(), 0) * MORE_ROOM
+        self._room_needed_until = self.loop.time() + most_s
+
     def _may_fit_on_disk(self) -> bool:
         return self.loop.time() >= self._room_needed_until or self._room() > self._room_needed
 
@@ -245,8 +253,7 @@ class Compaction(Component):
                 check_at = self.loop.time() + self.pacer.turn_s
                 if self._room() <= 0:
                     steps.close()
-                    self._room_needed = max(self._room(), 0) * MORE_ROOM
-                    self._room_needed_until = self.loop.time() + NO_ROOM_S
+                    self._wait_for_more_room(NO_ROOM_S)
                     log.warning("compaction of %s waits for disk space", self._name)
                     return
             yield step

@@ -39,6 +39,18 @@ class OpenLogs:
             elif len(self._open) <= self.most:
                 return
 
+    def has_room_for(self, log: Idle) -> bool:
+        """Whether this log is open, or can open without another one having to close."""
+        return log in self._open or len(self._open) < self.most
+
+    def reserve_until_exit(self, log: Idle) -> bool:
+        """Let this log keep its files open for the rest of a stop. Returns False if there is no room for it."""
+        if self.most <= 0 or not self.has_room_for(log):
+            return False
+        self.on_log_closed(log)
+        self.most -= 1
+        return True
+
     def on_log_closed(self, log: Idle) -> None:
         """This log has closed its files."""
         self._open.pop(log, None)

@@ -44,6 +44,8 @@ BACKLOG = 64
 
 # A log that has rolled has about ``ROLLED_FILES`` files to sync. So a turn takes fewer such logs, and may last longer.
 ROLLED_FILES, ROLLED_LOGS, ROLLED_LATE_S = 8, 64, 2.0
+# So has an idle log that gets a recovery point. An append to it waits for the turn, so that takes still fewer logs.
+IDLE_LOGS = 16
 
 # The time of a syncfs for more logs than this depends on the load, so it does not show a slow disk.
 FEW_LOGS = 16
@@ -124,7 +126,9 @@ class SharedSyncs:
         self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # A thousand logs may roll at once. The other logs do not queue behind them.
         self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, topic_of, ROLLED_LOGS)
-        self._orders = (self._urgent, self._rolled, self._renewals, self._background)
+        # A thousand logs may become idle at once, and ask for a recovery point. They have no records to write.
+        self._idle: SyncOrder[Job] = SyncOrder(1, LATE_S, topic_of, IDLE_LOGS)
+        self._orders = (self._urgent, self._rolled, self._renewals, self._background, self._idle)
         self._futures: dict[Turn[Job], list[Future[list[_Took]]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
@@ -144,6 +148,11 @@ class SharedSyncs:
     def queue_job(self, job: Job, *, rolled: bool = False) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
         (self._background if not job.urgent else self._rolled if rolled else self._urgent).waiting.append(job)
+        self._schedule_syncs()
+
+    def queue_idle_job(self, job: Job) -> None:
+        """Sync the recovery point of this log with those of a few other idle logs."""
+        self._idle.waiting.append(job)
         self._schedule_syncs()
 
     def queue_renewal_job(self, job: Job) -> None:
@@ -198,13 +207,13 @@ class SharedSyncs:
             return
         turn.left.extend(jobs)
         if self._threads is None:
-            self._threads = self._system.create_executor(3 * TURNS * SIDE_BY_SIDE + 1, "sync")
+            self._threads = self._system.create_executor((3 * TURNS + 1) * SIDE_BY_SIDE + 1, "sync")
         handles = [job.handle for job in jobs if job.handle is not None]
         catches_up = len(jobs) >= BACKLOG and not any(late.syncs_all for late in turns.under_way)
         may_sync_all = turns is not self._background and (len(turns.under_way) == 1 or catches_up)
         if turns is self._urgent and len(jobs) <= len(self._rolled.waiting):
             may_sync_all = False  # a syncfs would wait for the files of all logs that have rolled
-        files = len(jobs) * (ROLLED_FILES if turns is self._rolled else 1)
+        files = len(jobs) * (ROLLED_FILES if turns is self._rolled or turns is self._idle else 1)
         if may_sync_all and self._can_use_syncfs(jobs, handles[0].directory) and self._syncfs_is_cheaper(files):
             self.journal.written.clear()
             turn.syncs_all = True

@@ -160,6 +160,10 @@ class LogShell(Shell, Generic[S]):
     def _run_periodic_upkeep(self) -> None:
         assert self.serving is not None
         self.serving.upkeep.apply_retention_if_disk_low()
+        # Only the rounds ask for the point: a log that has to make room for another one cannot wait for a sync.
+        if self.open_logs.has_room_for(self.serving):
+            with contextlib.suppress(StorageError):  # the log's next use meets the error again
+                self.serving.log.request_point_if_idle()
         if self.serving.log.is_suspended:
             self.serving.upkeep.run_due_work_while_idle()
         elif self.serving.close_files_if_idle():
@@ -307,11 +311,16 @@ class LogShell(Shell, Generic[S]):
     async def _raise_recovery_point(self, serving: Served) -> None:
         """For a log that gets no mark of a clean close. Raises ``StorageError``."""
         found = serving.log
-        if not found.recovery_point_lags:
+        if not found.recovery_point_lags or not self.open_logs.reserve_until_exit(serving):
             return
         self._unregister_log()
-        found.request_recovery_point()
-        if (handle := found.prepare_sync(everything=True)) is None:
+        try:
+            found.request_recovery_point()
+            handle = found.prepare_sync(everything=True)
+        except StorageError as error:
+            log.warning("%s stops without a new recovery point: %s", self.spec.actor, error)
+            return
+        if handle is None:
             return
         serving.stop_log_work()
         try:

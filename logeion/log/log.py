@@ -104,8 +104,8 @@ class Log:
         # The time that the caller last passed in: the log reads no clock itself.
         self._now_ms = now_ms
         self._last_sync_ms = 0
-        # The log's end at the last ``request_recovery_point``.
-        self._point_requested_at = -1
+        # The log's end when a recovery point was last requested, or found needless.
+        self._point_checked_at = -1
 
     @classmethod
     def open(
@@ -444,7 +444,7 @@ class Log:
         A request that has failed, as on a full disk, is not repeated until the log has changed.
         """
         active, point = self.active_segment, self.durability.recovery_point
-        if active.size <= IDLE_CHECKPOINT_BYTES or self._point_requested_at == self.end_offset:
+        if active.size <= IDLE_CHECKPOINT_BYTES or self._point_checked_at == self.end_offset:
             return False
         if self.fatal_error is not None:
             return False
@@ -458,12 +458,21 @@ class Log:
     def request_recovery_point(self) -> None:
         """Let the next sync bring a recovery point, with a producer snapshot there. Raises ``StorageError``."""
         self.lock.ensure_log_open()
-        self._point_requested_at = self.end_offset
+        self._point_checked_at = self.end_offset
         self.durability.request_recovery_point()
         try:
             self.producer_state.write_snapshot(self.end_offset)
         except StorageError as error:
             self.store.record_warning(str(error))  # a start then replays from an earlier snapshot
+
+    def request_point_if_idle(self) -> None:
+        """``request_recovery_point`` for an unused log whose point lags. It may wake. Raises ``StorageError``."""
+        # A log at rest gets no mark of a clean close. With flush=os it has unsynced records, and so it gets one.
+        if self.config.flush == "os" or self.lock.was_used:
+            return
+        if self.recovery_point_lags:
+            self.request_recovery_point()
+        self._point_checked_at = self.end_offset
 
     def advance_recovery_point(self) -> None:
         """Raise the recovery point over all that is synced, here and now. Raises ``StorageError``."""
@@ -507,13 +516,10 @@ class Log:
 
     def close_files_if_idle(self) -> bool:
         """Close all files, and give up the lock until the next use. Returns False if the log was used since the last
-        call, or if something waits for a sync. That may be the recovery point, which this call asks for."""
+        call, or if something waits for a sync."""
         if self.lock.test_and_clear_used():
             return False
         self.links.leave_and_clean_up()
-        # A log at rest gets no mark of a clean close. With flush=os it has unsynced records, and so it gets one.
-        if self.config.flush != "os" and not self.is_suspended and self.recovery_point_lags:
-            self.request_recovery_point()
         # An error of the device is told to open files only, so nothing may wait for a sync.
         waits = (
             self.unsynced_segments

@@ -44,6 +44,11 @@ class WriterLock:
             if self.on_wake is not None:
                 self.on_wake()
 
+    @property
+    def was_used(self) -> bool:
+        """Whether the log was used since the last ``test_and_clear_used``."""
+        return self._used
+
     def test_and_clear_used(self) -> bool:
         """Whether the log was used since the last call."""
         self._segments.ownership.check_current_thread()

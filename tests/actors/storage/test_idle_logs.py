@@ -9,14 +9,16 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.storage.shared_syncs import IDLE_LOGS
 from logeion.log.config import LogConfig
 from logeion.log.formats import checkpoints, names
 from logeion.log.log import Log
 from logeion.log.restart.durability import IDLE_CHECKPOINT_BYTES
-from tests.actors.partition.test_late_open import World, in_world
+from tests.actors.partition.test_late_open import Leader, World, in_world
 from tests.actors.partition.test_leader import batch
 from tests.harness.async_polling import until
 from tests.log.disk import HOST_CRASHES, MemoryDisk
+from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import DIRECTORY, NOW, TOPIC_ID, append, records_of
 
 VALUE, COUNT = b"v" * 10_000, 100
@@ -38,6 +40,7 @@ def fill(disk: MemoryDisk, flush: str = "ack", count: int = COUNT) -> Log:
 
 def let_rest(log: Log) -> None:
     for _ in range(5):
+        log.request_point_if_idle()
         if log.close_files_if_idle():
             return
         if log.durability.is_point_requested:
@@ -121,20 +124,66 @@ def test_a_log_rests_also_if_the_disk_has_no_room_for_its_point() -> None:
     assert log.fatal_error is None and log.durability.recovery_point == 0
 
 
+def test_idle_logs_share_their_syncs_and_an_append_waits_for_few_of_them() -> None:
+    world = SyncWorld()
+    served = [Served(world, number, segment_bytes=1 << 20) for number in range(2 * IDLE_LOGS)]
+    for replica in served:
+        replica.produce(bytes(IDLE_CHECKPOINT_BYTES))
+    world.go_on()
+    since = world.disk.steps
+    for replica in served:
+        replica.log.request_recovery_point()
+        replica.syncer.sync_in_background()
+    world.system.loop.run()
+    assert sum(replica.syncer.sync_in_progress for replica in served) == IDLE_LOGS
+    world.go_on()
+    assert [what.split()[0] for what in world.synced(since)] == ["sync_all"] * 2
+    assert {replica.log.durability.recovery_point for replica in served} == {1}
+
+
+async def lead_with_lagging_point(world: World) -> Leader:
+    leader, lane = await world.leader(), await world.lane()
+    await lane.request(
+        m.Append(epoch=3, acks=-1, timeout_ms=60_000), [batch(bytes(2 * IDLE_CHECKPOINT_BYTES))], timeout_s=60
+    )
+    return leader
+
+
+def rests_after_a_round(leader: Leader) -> bool:
+    leader._run_periodic_upkeep()
+    return leader.serving.log.is_suspended
+
+
 @pytest.mark.parametrize("end", ["rest", "stop of a full worker"])
-def test_an_actor_raises_the_point_of_a_log_that_gets_no_mark(tmp_path: Path, end: str) -> None:
+@pytest.mark.parametrize("was_evicted", [False, True])
+def test_an_actor_raises_the_point_of_a_log_that_gets_no_mark(tmp_path: Path, end: str, was_evicted: bool) -> None:
     async def body(world: World) -> None:
-        leader, lane = await world.leader(), await world.lane()
-        records = [batch(bytes(2 * IDLE_CHECKPOINT_BYTES))]
-        await lane.request(m.Append(epoch=3, acks=-1, timeout_ms=60_000), records, timeout_s=60)
+        leader = await lead_with_lagging_point(world)
         log = leader.serving.log
-        if end == "rest":
+        if was_evicted:
             await until(leader.serving.close_files_if_idle)
+            leader.open_logs.on_log_closed(leader.serving)
+        if end == "rest":
+            await until(lambda: rests_after_a_round(leader))
         else:
-            leader.open_logs = Mock(closing_many=True)
+            leader.open_logs.closing_many = True
             await leader.stop()
         point = log.store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
         assert point.offset == log.end_offset > 0 and point.indexed is not None
         leader.serving.close(clean=False)
+
+    in_world(tmp_path, body)
+
+
+def test_a_worker_without_room_closes_a_log_at_once_and_does_not_open_it_for_its_point(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        leader = await lead_with_lagging_point(world)
+        log, open_logs = leader.serving.log, leader.open_logs
+        open_logs.most = 1
+        open_logs.on_log_opened(Mock(close_files_if_idle=lambda: False))
+        assert log.is_suspended and rests_after_a_round(leader)
+        open_logs.closing_many = True
+        await leader.stop()
+        assert log.is_suspended
 
     in_world(tmp_path, body)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from pathlib import Path
 from unittest.mock import Mock
@@ -24,6 +25,7 @@ from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.actors.partition.test_leader import running
+from tests.harness.async_polling import until
 from tests.harness.worker_parts import syncs_of
 
 MIB = 1 << 20
@@ -141,6 +143,27 @@ async def test_a_compaction_that_runs_out_of_room_removes_its_files_and_waits_fo
         assert (min(rooms) < free, log.size, copies(), errors) == (writes, left, [], [])
     work.close()
     log.close()
+
+
+@running
+async def test_a_compaction_whose_write_finds_no_space_is_not_repeated_at_once(tmp_path: Path) -> None:
+    log = Log.open(tmp_path, LogConfig.from_topic({"cleanup.policy": "compact"}), files=Told(), now_ms=1)
+    log.become_leader(0)
+    batch = build_batch([Record(0, 1, b"key", b"value")])
+    log.append(batch, read_header(batch), epoch=0, now_ms=1)
+    log.roll()
+    log.advance_high_watermark(log.sync())
+    write = log.store.files.write_all = Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    loop, room = asyncio.get_running_loop(), Mock()
+    system = System(loop)
+    jobs = DiskJobs(log, system, LogSyncer(log, system, done=print, fatal=print, syncs=syncs_of(system)))
+    work = Compaction(log, loop, system.pacer, jobs, name="t", now_ms=lambda: 2, sync=log.sync, fatal=print, room=room)
+    for room.return_value, attempts in (1_000, 1), (1_000, 1), (2_000, 2):
+        work.start_now()
+        await until(lambda: not work.is_running)
+        assert write.call_count == attempts
+    work.close()
+    log.close(clean=False)
 
 
 def test_the_fuller_the_disk_the_sooner_a_log_is_compacted_and_some_room_is_always_left_for_that() -> None:
