@@ -116,7 +116,9 @@ LOOP = "from logeion.client.blocking.background import get_background_loop"
     ("prepare", "work", "condition"),
     [
         ("", "logeion.connect", "event == 'import' and details[0] == 'asyncio'"),
-        ("", "__import__('logeion.aio')", "event == 'import' and details[0] == 'msgspec'"),
+        pytest.param(
+            "", "__import__('logeion.aio')", "event == 'import' and details[0] == 'msgspec'", marks=pytest.mark.release
+        ),
         (
             "from logeion.wire import compression",
             "compression._import_cramjam()",

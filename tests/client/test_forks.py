@@ -317,6 +317,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.release
 def test_a_child_of_celery_logs_the_records_that_it_could_not_send(logeion_broker: Any, faults: Any) -> None:
     topic = logeion_broker.topic()
     faults.delay("Produce", 100)
