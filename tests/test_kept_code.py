@@ -11,9 +11,12 @@ import sys
 from pathlib import Path
 from urllib.request import urlopen
 
+import cramjam
 import pytest
 
 from logeion import builds
+from logeion.builds import kept
+from logeion.cli.lifecycle import joining
 from tests.harness.broker import Broker
 from tests.harness.command import READY_S
 from tests.harness.polling import until
@@ -57,6 +60,13 @@ def write_files(site: Path, files: dict[str, str]) -> None:
         os.utime(site / name, (1e9, 1e9))
 
 
+def environment_with(site: Path) -> dict[str, str]:
+    """The programs run with -S, so that they cannot find the installed package. They need one of its dependencies."""
+    (dependencies := site.parent / "dependencies").mkdir()
+    (dependencies / "cramjam").symlink_to(Path(cramjam.__file__).parent)
+    return os.environ | {"PYTHONPATH": f"{site}:{dependencies}", "PYTHONDONTWRITEBYTECODE": "1"}
+
+
 def metadata(version: str) -> dict[str, str]:
     return {"logeion-0.dist-info/METADATA": f"Name: logeion\nVersion: {version}\n"}
 
@@ -83,7 +93,7 @@ def rename(site: Path) -> None:
 @pytest.mark.parametrize("change", [lambda site: None, overwrite, rename, shutil.rmtree])
 def test_late_imports_forks_and_children_get_the_code_of_the_start(tmp_path: Path, change) -> None:
     write_files(site := tmp_path / "site", small_release(1))
-    environment = os.environ | {"PYTHONPATH": str(site), "TMPDIR": str(tmp_path), "PYTHONDONTWRITEBYTECODE": "1"}
+    environment = environment_with(site) | {"TMPDIR": str(tmp_path)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen([sys.executable, "-Sc", PROGRAM], cwd=tmp_path, env=environment, **pipes) as process:
         assert process.stdout.readline() == "started\n"
@@ -133,8 +143,9 @@ def test_a_node_and_its_restarted_processes_work_while_every_file_is_broken(tmp_
 
 def test_a_process_that_keeps_its_code_accepts_no_compiled_decoder_of_another_release(tmp_path: Path) -> None:
     """The runner loads that decoder late, if the build's record has this fingerprint."""
-    shutil.copytree(ROOT / "logeion/builds", tmp_path / "logeion/builds")
-    write_files(tmp_path, {"logeion/__init__.py": "", "logeion/wire/__init__.py": "", DECODER: "first"})
+    site = tmp_path / "site"
+    shutil.copytree(ROOT / "logeion/builds", site / "logeion/builds")
+    write_files(site, {"logeion/__init__.py": "", "logeion/wire/__init__.py": "", DECODER: "first"})
     program = f"""
 from logeion import builds
 builds.kept.keep_code()
@@ -143,4 +154,34 @@ with open({DECODER!r}, "w") as file:
     file.write("second")
 assert builds.decoder_fingerprint() == first != builds.decoder_fingerprint(builds.PACKAGE)
 """
-    subprocess.run([sys.executable, "-Sc", program], cwd=tmp_path, check=True, timeout=60)
+    subprocess.run([sys.executable, "-Sc", program], cwd=site, env=environment_with(site), check=True, timeout=60)
+
+
+def test_kept_sources_take_less_memory_than_their_files() -> None:
+    """A node may spend a tenth of its idle memory on them, and the plain sources alone would nearly use that up."""
+    program = "from logeion.builds import kept; kept.keep_code(); print(len(kept.child_program('logeion')[1]))"
+    size = int(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, timeout=60))
+    sources = [path for folder in ("logeion", "actors", "client") for path in (ROOT / folder).rglob("*.py")]
+    assert size < 0.6 * sum(path.stat().st_size for path in sources)
+
+
+def test_an_old_process_leaves_no_bytecode_of_its_code_to_the_next_start(tmp_path: Path) -> None:
+    write_files(site := tmp_path / "site", small_release(1))
+    options = {"cwd": tmp_path, "env": environment_with(site) | {"PYTHONDONTWRITEBYTECODE": ""}, "text": True}
+    command = [sys.executable, "-Sc", PROGRAM]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, **options) as process:
+        assert process.stdout.readline() == "started\n"
+        write_files(site, small_release(2))
+        assert process.communicate("\n", timeout=60)[0].startswith("1 1.0")
+    assert subprocess.check_output(command, input="\n", timeout=60, **options).startswith("started\n2 2.0")
+
+
+def test_a_child_of_join_that_reads_its_code_too_late_ends(tmp_path: Path, monkeypatch, capsys) -> None:
+    program = ["sh", "-c", 'until [ -e "$0" ]; do sleep 0.01; done; cat > /dev/null', str(tmp_path / "go")]
+    monkeypatch.setattr(kept, "child_program", lambda module: (program, bytes(4 << 20)))
+    monkeypatch.setattr(joining, "START_S", 0.01)
+    join, listener = joining.Joining([]), {"protocol": "PLAINTEXT", "address": "127.0.0.1:1"}
+    join.start_rebalance_once(tmp_path, {"node": 1, "endpoints": {"INSIDE": listener}})
+    (tmp_path / "go").touch()
+    join._child.wait(10)
+    assert "runs without its share of partitions: timed out" in capsys.readouterr().err

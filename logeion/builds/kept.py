@@ -3,7 +3,7 @@
 ``keep_code`` reads the package's files into memory. All later imports of the package use that copy, also in forks.
 ``child_program`` passes it to a new Python process. The reasons are in docs/design/supervision.md#the-kept-code.
 
-Such a child runs this file before it can import the package. So this file imports only the standard library.
+Such a child runs this file before it can import the package. So this file imports nothing of ours.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ _OWN_FILE = "builds/kept.py"
 # A child's program. If its parent ends before it has sent everything, the child exits without a message.
 _CHILD = (
     "import marshal, sys; read = sys.stdin.buffer.read; size = int.from_bytes(read(8)); data = read(size); "
-    "0 < size == len(data) or sys.exit(1); kept = marshal.loads(data); del data; "
+    "0 < size == len(data) or sys.exit(1); source, *kept = marshal.loads(data); del data; "
     f"own = sys.modules[{__name__!r}] = type(sys)({__name__!r}); "
-    f"exec(kept[2][{_OWN_FILE!r}][0], vars(own)); own._run_child(*kept)"
+    "exec(source, vars(own)); own._run_child(*kept)"
 )
 
 # Changes with each write and each replacement of a file: its inode, its size and the time of its last change.
 _Stamp = tuple[int, int, int]
-# The content and the stamp of each file, by its path inside the package.
+# The compressed content and the stamp of each file, by its path inside the package.
 _Files = dict[str, tuple[bytes, _Stamp]]
 
 
@@ -53,9 +53,9 @@ class _KeptCode:
 
 
 class _Loader(SourceFileLoader):
-    def __init__(self, name: str, path: str, source: bytes, stamp: _Stamp) -> None:
+    def __init__(self, name: str, path: str, compressed: bytes, stamp: _Stamp) -> None:
         super().__init__(name, path)
-        self._source, self._stamp = source, stamp
+        self._compressed, self._stamp = compressed, stamp
 
     def get_code(self, fullname: str) -> CodeType | None:
         """Python's cached bytecode saves time. It counts only if the file is unchanged before and after its reading."""
@@ -64,7 +64,7 @@ class _Loader(SourceFileLoader):
                 code = super().get_code(fullname)
                 if _stamp_of(os.stat(self.path)) == self._stamp:
                     return code
-        return compile(self._source, self.path, "exec", dont_inherit=True)
+        return compile(_decompress(self._compressed), self.path, "exec", dont_inherit=True)
 
 
 _kept: _KeptCode | None = None
@@ -94,7 +94,7 @@ def version() -> str:
 def read_file(name: str) -> bytes:
     """A source or a file of ``DATA_FOLDERS``, by its path inside the package."""
     if _kept is not None:
-        return _kept.files[name][0]
+        return _decompress(_kept.files[name][0])
     import pkgutil
 
     return pkgutil.get_data("logeion", name) or b""
@@ -113,7 +113,7 @@ def child_program(module: str) -> tuple[list[str], bytes]:
     """What stands for ``python -P -m module``, and the bytes with which that child's standard input must begin."""
     if _kept is None:
         return [sys.executable, "-P", "-m", module], b""
-    data = marshal.dumps((_kept.folder, _kept.version, _kept.files))
+    data = marshal.dumps((read_file(_OWN_FILE), _kept.folder, _kept.version, _kept.files))
     return [sys.executable, "-P", "-c", _CHILD, module], len(data).to_bytes(8) + data
 
 
@@ -148,7 +148,20 @@ def _read_files(package: str, folder: str) -> Iterator[tuple[str, tuple[bytes, _
 def _read_with_stamp(path: str) -> tuple[bytes, _Stamp]:
     with open(path, "rb", buffering=0) as file:
         stamp = _stamp_of(os.fstat(file.fileno()))
-        return file.readall(), stamp
+        return _compress(file.readall()), stamp
+
+
+def _compress(content: bytes) -> bytes:
+    """Snappy halves the memory. zlib would save a little more, but takes ten times as long at each start."""
+    import cramjam  # setup.py imports this file without the dependencies
+
+    return bytes(cramjam.snappy.compress_raw(content))
+
+
+def _decompress(compressed: bytes) -> bytes:
+    import cramjam
+
+    return bytes(cramjam.snappy.decompress_raw(compressed))
 
 
 def _stamp_of(status: os.stat_result) -> _Stamp:

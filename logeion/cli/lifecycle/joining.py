@@ -53,6 +53,9 @@ class Joining:
             self._socket.settimeout(START_S)
             self._socket.sendall(code)
         except OSError as error:
+            # Otherwise a slow child would wait for the rest of its code as long as the node runs.
+            if self._socket is not None:
+                self._socket.close()
             print_err(f"warning: the node runs without its share of partitions: {error}")
 
 
