@@ -85,12 +85,12 @@ def _write_script(path: Path, text: str) -> None:
 
 
 class Installed(Served):
-    """Three voters, whose environments begin with ``first_wheel``."""
+    """Voters whose environments begin with ``first_wheel``."""
 
-    def __init__(self, folder: Path, first_wheel: Path, settings: str, *, registry: bool) -> None:
-        super().__init__(folder, "abc", settings, voters=3)
+    def __init__(self, folder: Path, first_wheel: Path, settings: str, nodes: int, *, registry: bool) -> None:
+        super().__init__(folder, "abc"[:nodes], settings, voters=nodes)
         self.first_wheel = first_wheel
-        self.registry_ports = dict(zip(self.nodes, free_ports(3), strict=True)) if registry else {}
+        self.registry_ports = dict(zip(self.nodes, free_ports(nodes), strict=True)) if registry else {}
         for node, port in self.registry_ports.items():
             self.edit(node, "[http]", f"[registry]\nport = {port}\n[http]")
         for name, text in SCRIPTS.items():
@@ -119,13 +119,17 @@ class Installed(Served):
             earlier.unlink()
         shutil.copy(wheel, self.host(node))
 
+    def relaunch(self, node: int) -> None:
+        self.stop(node)
+        self.launch(node)
+
     def run_shell(self, node: int, line: str) -> None:
         """Runs the line on this node's host, to which ssh leads too. ``logeion`` is the command of this checkout."""
         path = os.pathsep.join([str(self.folder / "bin"), sysconfig.get_path("scripts"), os.environ["PATH"]])
         environment = os.environ | {"PATH": path, "PYTHONPATH": ""}
         environment |= {"PIP_NO_INDEX": "1", "PIP_QUIET": "1", "PIP_COMPILE": "0"}
         request = self.host(node) / "request"
-        actions = {"stop logeion\n": self.stop, "start logeion\n": self.launch}
+        actions = {"stop logeion\n": self.stop, "start logeion\n": self.launch, "restart logeion\n": self.relaunch}
         options = {"cwd": self.host(node), "env": environment, "stdin": subprocess.DEVNULL, "process_group": 0}
         with subprocess.Popen(["sh", "-c", line], **options) as shell:
             try:
@@ -141,9 +145,9 @@ class Installed(Served):
 
 
 @contextlib.contextmanager
-def installed(folder: Path, wheel: Path, settings: str, *, registry: bool) -> Iterator[Installed]:
+def installed(folder: Path, wheel: Path, settings: str, nodes: int = 3, *, registry: bool) -> Iterator[Installed]:
     """All nodes started; nothing of them is left at the end."""
-    cluster = Installed(folder, wheel, settings, registry=registry)
+    cluster = Installed(folder, wheel, settings, nodes, registry=registry)
     try:
         cluster.start(*cluster.nodes)
         yield cluster

@@ -72,9 +72,12 @@ def check_late_code(cluster: Installed, node: int, wheel: Path) -> None:
     with urlopen(f"http://{admin}/static/main.js", timeout=60) as answer, ZipFile(wheel) as files:
         assert answer.read() == files.read("logeion/console/static/main.js")
     if cluster.registry_ports:
-        led = [number for number in range(3) if cluster.partition(VALIDATED, number, node).leader == node]
-        assert led
+        led = until(partial(validated_partitions_led_by, cluster, node), 30.0, f"node {node} leads {VALIDATED}")
         check_validation(cluster.bootstrap, VALIDATED, led[0])
+
+
+def validated_partitions_led_by(cluster: Served, node: int) -> list[int]:
+    return [number for number in range(3) if cluster.partition(VALIDATED, number, node).leader == node]
 
 
 def stop_install_start(cluster: Installed, run: Run, wheel: Path) -> None:
@@ -111,9 +114,11 @@ def finalise(cluster: Served) -> None:
         cluster.ask("cluster", "features", "--set", f"{name}={highest}")
 
 
-def upgrade(folder: Path, commit: str, per_second: float = 300.0) -> bool:
-    """Whether the checker finds the history valid. Without ``commit``, the nodes start from this checkout."""
-    own = build_wheel(folder / "own")
+def upgrade(folder: Path, commit: str, own: Path, per_second: float = 300.0) -> bool:
+    """Whether the checker finds the history valid.
+
+    ``own`` is a wheel of this checkout. Without ``commit``, the nodes start from it.
+    """
     if commit:
         old, new, steps = build_wheel(folder / "earlier", commit), own, stop_install_start
     else:
@@ -143,7 +148,7 @@ def main() -> None:
     parser.add_argument("--keep", type=Path, help="a new folder for data, logs and histories, which then stay")
     wanted = parser.parse_args()
     with run_folder(wanted.keep) as folder:
-        if not upgrade(folder, wanted.commit):
+        if not upgrade(folder, wanted.commit, build_wheel(folder / "own")):
             sys.exit(1)
 
 
