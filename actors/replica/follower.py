@@ -12,6 +12,7 @@ from typing import Any, Protocol, assert_never
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
+from logeion.log.disk.first_copy import FirstCopy, read_first_copy, write_first_copy
 from logeion.log.disk.store import SyncNeededError, is_disk_full
 from logeion.log.log import Log
 from logeion.wire.batch import iter_headers
@@ -129,6 +130,7 @@ class FollowerService:
         self._appends = self._bytes = 0
         # The leader's log start, while the trim to it waits; else -1.
         self._trim_to = -1
+        self._saved_copy: FirstCopy | None = read_first_copy(log.store) if log.config.compact else None
         self.commits: Commits = Commits(log, loop)
         self.machine: ReplicaMachine = ReplicaMachine(
             node=hello.node,
@@ -144,6 +146,7 @@ class FollowerService:
             wait_ms=settings.fetch_wait_ms,
             max_bytes=settings.fetch_max_bytes,
             compacted=log.config.compact,
+            first_copy=self._saved_copy,
         )
         self.syncer: LogSyncer = LogSyncer(
             log, system, done=self._on_synced, fatal=fatal, inline_bytes=INLINE_BYTES, syncs=syncs
@@ -396,6 +399,11 @@ class FollowerService:
             self._on_appended(before, epoch, len(self._payload))
 
     def _append_to_log(self, answer: LogFetched, payload: bytes | memoryview, now_ms: int, may_sync: bool) -> None:
+        if (copy := self.machine.first_copy) is not self._saved_copy and copy is not None:
+            if not may_sync:
+                raise SyncNeededError
+            write_first_copy(self.log.store, copy)
+            self._saved_copy = copy
         self.log.append_fetched(
             payload,
             now_ms=now_ms,
@@ -468,7 +476,7 @@ class FollowerService:
         self.log.clear_and_start_at(offset)
 
     def _reset_stale_log(self, offset: int) -> None:
-        log.info("%s begins anew at %d: its compacted log may be left from an earlier assignment", self.name, offset)
+        log.info("%s begins anew at %d: its compacted log may have missed tombstones", self.name, offset)
         self.log.clear_and_start_at(offset)
 
     def _skip_to_remote_end(self, effect: Skip) -> None:

@@ -24,7 +24,8 @@ The rules (F1 to F9 and F11 of docs/internals/replication.md):
 - The log is never truncated to its own watermark, which may be behind the leader's (KIP-101).
 - A log whose end lies outside the leader's log begins anew at the leader's log start (KAFKA-9491).
 - A log that ends below the leader's local start begins anew at the remote end, with the state from the object store.
-- A compacted log that may be left from an earlier assignment begins anew: it may have missed tombstones.
+- A compacted log begins anew if it may have missed tombstones: it is left from an earlier assignment, or the leader
+  has changed during its first copy.
 - The watermark is the leader's, capped by this log's end, and falls only by a truncation.
 - With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
   the end that the last start had acknowledged.
@@ -35,6 +36,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, final
 
+from logeion.log.disk.first_copy import FirstCopy
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire.errors import OffsetMovedToTieredStorageError, OffsetOutOfRangeError
 from logeion.wire.native import mypyc_attr
@@ -197,6 +199,7 @@ class ReplicaMachine:
         wait_ms: int = 30_000,
         max_bytes: int = 4_194_304,
         compacted: bool = False,
+        first_copy: FirstCopy | None = None,
     ) -> None:
         self.node = node
         self.incarnation = incarnation
@@ -219,6 +222,8 @@ class ReplicaMachine:
         self.compacted: bool = compacted
         # Whether the log may be left from an earlier assignment. False once a leader has continued it.
         self._may_be_stale: bool = slice.adding
+        # Where a compacted log got its first records. A new value must be on disk before the next ``Append`` is done.
+        self.first_copy: FirstCopy | None = first_copy
         # The number of the newest dial; messages of older dials are ignored.
         self.dial: int = 0
         self.connected_now: bool = False
@@ -341,13 +346,15 @@ class ReplicaMachine:
         elif answer.diverging_epoch >= 0:
             self._truncate_diverged(effects, answer)
             self._report_loss_before_truncating(effects, now)
-        elif self._may_be_stale and self._may_lack_tombstones(answer):
+        elif (self._may_be_stale or self._is_copy_interrupted()) and self._may_lack_tombstones(answer):
             effects.append(Reset(answer.log_start, stale=True))
         else:
             self._may_be_stale = False
             self._last_truncation = (-1, -1)
             self._leader_watermark, self._leader_start = answer.high_watermark, answer.log_start
             if size:
+                if self.compacted and self.log_start == self.end < answer.high_watermark:
+                    self.first_copy = FirstCopy(answer.epoch, answer.end)
                 self._charge_throttle(size, now)
                 effects.append(Append(dial))
             else:
@@ -536,6 +543,15 @@ class ReplicaMachine:
             effects.append(Reset(answer.log_start))
             return
         effects.append(Truncate(offset, offset < self.acknowledged_end))
+
+    def _is_copy_interrupted(self) -> bool:
+        """Whether the leader epoch has changed before the first copy was complete (F11).
+
+        The earlier leader may have sent a record whose tombstone or marker the present one has removed. No replica
+        removes any while this one is out of sync, so those at ``first_copy.end`` and above are safe.
+        """
+        copy = self.first_copy
+        return copy is not None and self.end < copy.end and copy.epoch != self.slice.leader_epoch
 
     def _may_lack_tombstones(self, answer: LogFetched) -> bool:
         """Whether the leader, whose log agrees with this one, may have compacted records above this log's end (F11).

@@ -38,6 +38,7 @@ LEADER_STATE = "leader-state"
 FAILED = "storage-failed"
 DAMAGED = "damaged"
 GAPS_END = "gaps-end"
+FIRST_COPY = "first-copy"
 # The name resembles a segment's. So a release without tiered storage refuses the log, instead of moving its start.
 TIER = "remote.log.state"
 LOCK = ".lock"
@@ -62,6 +63,7 @@ SINGLE = frozenset(
         FAILED,
         DAMAGED,
         GAPS_END,
+        FIRST_COPY,
         TIER,
         LOCK,
         QUORUM_STATE,

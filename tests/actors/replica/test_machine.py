@@ -30,6 +30,7 @@ from logeion.actors.replica.machine import (
     Trim,
     Truncate,
 )
+from logeion.log.disk.first_copy import FirstCopy
 from logeion.log.formats.epochs import EpochCache
 from tests.actors.partition.leader_world import only
 
@@ -616,3 +617,27 @@ def test_a_running_follower_that_is_added_again_empties_its_compacted_log() -> N
     machine.on_slice_changed(part(isr=[1], adding=True), 0.0)
     machine.on_connected(2, 0.0)
     assert machine.on_fetch_response(2, answer(high_watermark=50), 500, 0.0) == [Reset(0, stale=True)]
+
+
+@pytest.mark.parametrize(
+    ("copy", "begins_anew"),
+    [(FirstCopy(6, 31), True), (FirstCopy(7, 31), False), (FirstCopy(6, 30), False)],
+    ids=["another leader", "the same leader", "complete"],
+)
+def test_an_unfinished_first_copy_begins_anew_in_another_leader_epoch(copy: FirstCopy, begins_anew: bool) -> None:
+    machine = follower([(3, 0)], 30, slice=part(isr=[1]), compacted=True, first_copy=copy)
+    fetching(machine)
+    effects = machine.on_fetch_response(1, answer(high_watermark=50), 500, 0.0)
+    assert effects == [Reset(0, stale=True) if begins_anew else Append(1)]
+
+
+@pytest.mark.parametrize(
+    ("compacted", "watermark", "copy"), [(True, 50, FirstCopy(7, 60)), (True, 0, None), (False, 50, None)]
+)
+def test_only_a_compacted_log_that_lacks_committed_records_notes_its_first_copy(
+    compacted: bool, watermark: int, copy: FirstCopy | None
+) -> None:
+    machine = follower(compacted=compacted)
+    fetching(machine)
+    machine.on_fetch_response(1, answer(high_watermark=watermark, end=60), 500, 0.0)
+    assert machine.first_copy == copy
