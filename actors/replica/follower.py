@@ -12,8 +12,9 @@ from typing import Any, Protocol, assert_never
 from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
-from logeion.log.disk.first_copy import FirstCopy, read_first_copy, write_first_copy
+from logeion.log.disk.first_copy import read_first_copy, write_first_copy
 from logeion.log.disk.store import SyncNeededError, is_disk_full
+from logeion.log.formats.epochs import FirstCopy
 from logeion.log.log import Log
 from logeion.wire.batch import iter_headers
 from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError, WireError

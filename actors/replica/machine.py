@@ -36,8 +36,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, final
 
-from logeion.log.disk.first_copy import FirstCopy
-from logeion.log.formats.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache, FirstCopy
 from logeion.wire.errors import OffsetMovedToTieredStorageError, OffsetOutOfRangeError
 from logeion.wire.native import mypyc_attr
 

@@ -5,18 +5,9 @@ It says nothing once the log has reached its offset, so it is never removed. All
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from ..formats import names
-from ..formats.epochs import EpochCache
+from ..formats.epochs import EpochCache, FirstCopy
 from .store import Store
-
-
-class FirstCopy(NamedTuple):
-    """An empty log began to copy the leader of ``epoch``, whose log ended at ``end``."""
-
-    epoch: int
-    end: int
 
 
 def read_first_copy(store: Store) -> FirstCopy | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from itertools import pairwise
 from operator import itemgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from logeion.wire.errors import MalformedError
 
@@ -20,6 +20,13 @@ def is_append_only_change(new: bytes, old: bytes) -> bool:
     text is written over the old one, the result is the old text, or ``EpochCache.decode`` refuses it."""
     head = old.find(b"\n", 2)
     return head > 0 and new.find(b"\n", 2) == head and new.startswith(old[head:], head)
+
+
+class FirstCopy(NamedTuple):
+    """An empty log began to copy the leader of ``epoch``, whose log ended at ``end``."""
+
+    epoch: int
+    end: int
 
 
 class EpochCache:

@@ -30,8 +30,7 @@ from logeion.actors.replica.machine import (
     Trim,
     Truncate,
 )
-from logeion.log.disk.first_copy import FirstCopy
-from logeion.log.formats.epochs import EpochCache
+from logeion.log.formats.epochs import EpochCache, FirstCopy
 from tests.actors.partition.leader_world import only
 
 
