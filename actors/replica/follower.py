@@ -400,7 +400,7 @@ class FollowerService:
             self._on_appended(before, epoch, len(self._payload))
 
     def _append_to_log(self, answer: LogFetched, payload: bytes | memoryview, now_ms: int, may_sync: bool) -> None:
-        if (copy := self.machine.first_copy) is not self._saved_copy and copy is not None:
+        if (copy := self.machine.first_copy) is not None and copy != self._saved_copy:
             if not may_sync:
                 raise SyncNeededError
             write_first_copy(self.log.store, copy)
