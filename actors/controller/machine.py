@@ -127,7 +127,7 @@ class ControllerMachine:
         self._sessions = Sessions(settings.session_s)
         self._stops = Stops(settings.together_s)
         self._dns = DnsCaches(settings.dns_cache_s)
-        self._handovers = Handovers()
+        self.handovers: Handovers = Handovers()
         self._rebalance_at: float | None = None
         # How far each node has read the metadata log, and when it said so.
         self.followed: dict[int, tuple[int, float]] = {}
@@ -151,7 +151,7 @@ class ControllerMachine:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
         self._sessions.begin(self.image.brokers, now, silent)
         self.followed.clear()
-        self._handovers.on_leading(self.image, now)
+        self.handovers.on_leading(self.image, now)
         # The log does not say when a node has started.
         self._dns.record_node_starts(self.image.brokers, now)
         self._rebalance_at = now + self.settings.rebalance_s
@@ -167,7 +167,7 @@ class ControllerMachine:
 
     def deadline(self, now: float) -> float:
         """When ``tick`` is due, at the latest."""
-        due = min(self._sessions.deadline(self._unfenced_nodes(), now), self._handovers.due)
+        due = min(self._sessions.deadline(self._unfenced_nodes(), now), self.handovers.due)
         return due if self._rebalance_at is None or not self.settings.rebalance_s else min(due, self._rebalance_at)
 
     def tick(self, now: float, slack_s: float = 0.0) -> list[MetadataRecord]:
@@ -177,8 +177,8 @@ class ControllerMachine:
         lapsed = self._sessions.find_expired_nodes(self._unfenced_nodes(), now)
         if lapsed:
             records += self._fence_nodes(lapsed)
-        if now >= self._handovers.due:
-            records += self._apply_records(self._handovers.change_leaders(self.image, now))
+        if now >= self.handovers.due:
+            records += self._apply_records(self.handovers.change_leaders(self.image, now))
         if self._rebalance_at is None:
             self._rebalance_at = now + self.settings.rebalance_s
         if self.settings.rebalance_s and now >= self._rebalance_at:
@@ -231,7 +231,7 @@ class ControllerMachine:
                 case m.AllocateProducerIds():
                     return self._allocate_producer_ids(request)
                 case m.ElectLeaders():
-                    return self._elect_leaders(request)
+                    return self._elect_leaders(request, now)
                 case m.ReassignPartitions():
                     return self._reassign_partitions(request)
                 case m.UpdateFeatures():
@@ -266,7 +266,7 @@ class ControllerMachine:
 
     def _avoided_nodes(self, now: float) -> list[int]:
         """The nodes that get no leaders back, and are the last choice for those of a node that stops."""
-        doubted = self._handovers.doubted_nodes(self.image)
+        doubted = self.handovers.doubted_nodes(self.image)
         return [node for node in self._dns.nodes_with_stale_dns(self.image, now) if node not in doubted] + doubted
 
     def _record_reach(self, node: int, report: m.Reach | None, now: float) -> list[MetadataRecord]:
@@ -275,7 +275,7 @@ class ControllerMachine:
             for other in (report.unreachable if report else ())
             if other in self.followed and now < self.followed[other][1] + self.settings.session_s
         ]
-        return self._apply_records(self._handovers.record_report(self.image, node, report, heard, now))
+        return self._apply_records(self.handovers.record_report(self.image, node, report, heard, now))
 
     def _check_broker_epoch(self, node: int, broker_epoch: int) -> BrokerRegistered:
         broker = self.image.brokers.get(node)
@@ -424,10 +424,10 @@ class ControllerMachine:
         records = self._apply_records(granted.values())
         return Decision(records, m.EpochsGranted(committed=self.next_offset))
 
-    def _elect_leaders(self, request: m.ElectLeaders) -> Decision:
+    def _elect_leaders(self, request: m.ElectLeaders, now: float) -> Decision:
         """Elect leaders. A request for all partitions is answered only for those that needed it, as in Kafka."""
         image = self.image
-        wanted, doubted = request.partitions, self._handovers.doubted_nodes(image)
+        wanted, doubted = request.partitions, self.handovers.doubted_nodes(image)
         if wanted is None:
             wanted = [
                 m.PartitionToElect(topic=topic.name, partition=state.partition)
@@ -435,6 +435,8 @@ class ControllerMachine:
                 for state in topic.partitions.values()
                 if (state.leader == elections.NOBODY if request.unclean else state.leader != state.replicas[0])
             ]
+        if doubted and not request.unclean:
+            self._refuse_while_probes_run(wanted, now)
 
         def elect_partition_leader(at: int) -> PartitionChanged:
             state = reassignments.require_partition(image, wanted[at].topic, wanted[at].partition)
@@ -443,6 +445,17 @@ class ControllerMachine:
         return self._decide_per_partition(
             [(partition.topic, partition.partition) for partition in wanted], elect_partition_leader
         )
+
+    def _refuse_while_probes_run(self, wanted: Iterable[m.PartitionToElect], now: float) -> None:
+        """Raise ``BrokerNotAvailableError`` while an election depends on a probe. The Gateway then asks again."""
+        preferred: set[int] = set()
+        for partition in wanted:
+            topic = self.image.topic(partition.topic)
+            state = None if topic is None else topic.partitions.get(partition.partition)
+            if state is not None and state.replicas[0] != state.leader and state.replicas[0] in state.isr:
+                preferred.add(state.replicas[0])
+        if awaited := self.handovers.await_probes(self.image, preferred, now):
+            raise errors.BrokerNotAvailableError(f"no other node has reached node {awaited[0]} yet: try again")
 
     def _reassign_partitions(self, request: m.ReassignPartitions) -> Decision:
         def reassign_partition(at: int) -> PartitionChanged | None:

@@ -303,8 +303,9 @@ class Member:
             self._decide_and_propose(now, acts)
 
     def _should_resign(self, raft: Raft, now: float) -> bool:
-        may_resign = self._machine is not None and now >= self._resigned_at + RESIGN_AGAIN_S
-        return may_resign and should_quorum_leader_resign(self.image, self.me, raft.log.voters)
+        if self._machine is None or now < max(self._resigned_at + RESIGN_AGAIN_S, self._machine.handovers.settled_at):
+            return False
+        return should_quorum_leader_resign(self.image, self.me, raft.log.voters, self._machine.handovers)
 
     def _step_raft(self, message: Input, now: float, acts: Acts) -> None:
         """Take the one step of Raft, and apply what it commits."""

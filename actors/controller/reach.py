@@ -15,6 +15,10 @@ from .elections import NOBODY, Rules
 LOOK_S = 0.5
 # How long a partition stays without a leader, because the logs of its reachable replicas are awaited.
 COMPARE_S = 3.0
+# How long requested elections wait for the probes of a node that is neither reached nor unreachable.
+PROBED_S = 5.0
+# How long no leader gives way after a report was withdrawn: the other reports may have had the same cause.
+SETTLE_S = 1.0
 
 
 class Handovers:
@@ -22,6 +26,7 @@ class Handovers:
 
     def __init__(self) -> None:
         self.due: float = math.inf
+        self.settled_at: float = -math.inf
         # The broker epochs in which each node has reached the others.
         self._reached: dict[int, list[int]] = {}
         # The partitions whose logs have been compared for a handover, with the registrations of the ELR at that time.
@@ -29,6 +34,8 @@ class Handovers:
         self._leaderless_since: dict[Key, float] = {}
         # The nodes that had a report at the last look.
         self._reported: set[int] = set()
+        # Since when requested elections wait for each doubted node.
+        self._awaited_since: dict[int, float] = {}
 
     def on_leading(self, image: MetadataImage, now: float) -> None:
         """This controller begins to lead. It goes on with the reports that the last one has recorded."""
@@ -54,11 +61,21 @@ class Handovers:
             failing = {node for node in failing if image.brokers[node].broker_epoch not in report.reached}
         if failing != known:
             self.due = now
+        if known - failing:
+            self.settled_at = now + SETTLE_S
+        if self._awaited_since:
+            doubted = self.doubted_nodes(image)
+            self._awaited_since = {node: since for node, since in self._awaited_since.items() if node in doubted}
         return [reach.link_record((witness, node), fails=node in failing) for node in sorted(failing ^ known)]
 
     def doubted_nodes(self, image: MetadataImage) -> list[int]:
         """The unreachable nodes, and those that may prove to be: they were not reached since their start, or lately."""
         return reach.confirmed_nodes(image, self._doubters(image))
+
+    def await_probes(self, image: MetadataImage, nodes: Set[int], now: float) -> list[int]:
+        """Those of these nodes for whose probes a requested election should wait."""
+        undecided = nodes & set(self.doubted_nodes(image)) - set(reach.unreachable_nodes(image))
+        return [node for node in sorted(undecided) if now < self._awaited_since.setdefault(node, now) + PROBED_S]
 
     def _doubters(self, image: MetadataImage) -> dict[int, set[int]]:
         unproved = [
@@ -73,7 +90,9 @@ class Handovers:
         """The partitions that unreachable leaders give up, and those that have waited too long for a comparison."""
         links = reach.failing_links(image)
         reported = {node for _, node in links}
-        changes = [*self._end_comparisons(image, reported, now), *self._give_way(image, links)]
+        changes = list(self._end_comparisons(image, reported, now))
+        if now >= self.settled_at:
+            changes += self._give_way(image, links)
         self._reported = reported
         if not links:
             self._compared.clear()
@@ -157,8 +176,14 @@ def _hand_over_within_isr(
     return elections.change_partition(image, state, rules, barred=barred) if len(barred) < len(state.isr) else None
 
 
-def should_quorum_leader_resign(image: MetadataImage, leader: int, voters: Collection[int]) -> bool:
-    """Whether this leader is the only unreachable voter, and another runs. A node that starts could not register."""
-    unreachable = reach.unreachable_nodes(image)
-    others = [voter for voter in voters if voter != leader and image.is_eligible_for_isr(voter)]
-    return leader in unreachable and bool(others) and not any(voter in unreachable for voter in others)
+def should_quorum_leader_resign(
+    image: MetadataImage, leader: int, voters: Collection[int], handovers: Handovers
+) -> bool:
+    """Whether this leader is unreachable, and the other running voters are not in doubt.
+
+    A node that starts could not register with this leader.
+    """
+    if leader not in reach.unreachable_nodes(image):
+        return False
+    others = {voter for voter in voters if voter != leader and image.is_eligible_for_isr(voter)}
+    return bool(others) and others.isdisjoint(handovers.doubted_nodes(image))

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from logeion.actors.metadata.reach import failing_links
 from tests.sim.faults.firewalls import require_writes
 from tests.sim.faults.hangs import DEFAULT_TIMEOUTS, PROOF_S
 from tests.sim.stage import Stage
@@ -112,3 +113,19 @@ def test_a_follower_that_can_connect_to_nobody_moves_no_leader(settings: dict[st
     stage.wait(lambda: len(problems(stage, 4)) == 3 and 4 not in stage.isr)
     stage.pause(1.0)
     assert stage.leader() is leader and stage.controller() is controller
+
+
+@pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 7)])
+def test_no_leader_moves_while_no_node_takes_new_connections(seed: int, nodes: int) -> None:
+    """As when DNS fails, or all certificates expire. The connections that are open still serve."""
+    stage = Stage(seed, nodes=nodes, partitions=3, **DEFAULT_TIMEOUTS)
+    producer, controller = stage.producer(), stage.controller()
+    stage.pause(1.6)
+    for node in stage.hosts:
+        close_port(stage, node)
+    stage.wait(lambda: all(len(problems(stage, node)) == nodes - 1 for node in stage.hosts))
+    stage.send(producer)
+    stage.network.heal()
+    stage.wait(lambda: not failing_links(stage.controller().image))
+    assert stage.controller() is controller
+    assert not any(truth.newest.leader_epoch for truth in stage.judge.truths.values())

@@ -95,7 +95,7 @@ class ClusterApi:
         healthy = healthy and not any(node["disk_full"] for node in nodes)
         unreachable = [text for answer in filter(None, answers.values()) for text in answer.unreachable]
         cluster["unreachable"] = unreachable[:NAMED] if figures else []
-        healthy = healthy and not cluster["unreachable"]
+        healthy = healthy and not unreachable
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
         cluster["mirror_stops"] = count_stopped_partitions(node_state.image) if figures else 0

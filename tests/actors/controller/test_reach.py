@@ -6,11 +6,11 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine, Settings
-from logeion.actors.controller.reach import COMPARE_S, should_quorum_leader_resign
+from logeion.actors.controller.reach import COMPARE_S, PROBED_S, should_quorum_leader_resign
 from logeion.actors.metadata.features import OFFERED
 from logeion.actors.metadata.image import LogEnd
 from logeion.actors.metadata.reach import failing_links
-from logeion.wire.errors import PreferredLeaderNotAvailableError
+from logeion.wire.errors import BrokerNotAvailableError, PreferredLeaderNotAvailableError
 from tests.actors.controller.controller_world import World
 
 
@@ -43,6 +43,9 @@ class Probing(World):
     def close_port(self, node: int) -> None:
         self.failing |= {(other, node) for other in self.epochs if other != node}
         self.go_on()
+
+    def resigns(self, node: int) -> bool:
+        return should_quorum_leader_resign(self.image, node, [1, 2, 3], self.machine.handovers)
 
     def report_log(self, node: int, end: int) -> None:
         state, epoch = self.state(), self.epochs[node]
@@ -98,6 +101,35 @@ def test_a_node_gets_no_leader_back_before_it_was_reached_since_its_start() -> N
     assert world.state().leader == 1
 
 
+def test_a_requested_election_waits_for_the_probes_after_each_restart_but_not_for_ever() -> None:
+    world = Probing()
+    world.topic("t", [3, 1, 2])
+    for is_reached in (True, True, False):
+        world.go_on(PROBED_S)
+        world.doubted = {(1, 3), (2, 3)}
+        world.up(3)
+        assert world.ask(m.ElectLeaders()).results[0].reason.endswith("is not in sync, or not there")
+        world.propose([3, 1, 2])
+        # The Gateway repeats a request that is refused with this code.
+        assert world.ask(m.ElectLeaders()).code == BrokerNotAvailableError.code
+        if is_reached:
+            world.doubted.clear()
+            world.beat(1)
+            assert not world.ask(m.ElectLeaders()).results[0].code and world.state().leader == 3
+    world.go_on(PROBED_S + 0.1)
+    assert world.ask(m.ElectLeaders()).results[0].code == PreferredLeaderNotAvailableError.code
+
+
+def test_the_quorums_leader_resigns_only_for_voters_that_are_reached() -> None:
+    world = Probing()
+    world.doubted = {(2, 1), (3, 1)}
+    world.close_port(3)
+    assert not world.resigns(3)
+    world.doubted.clear()
+    world.go_on()
+    assert world.resigns(3)
+
+
 @pytest.mark.parametrize("isr", [[3, 1, 2], [3, 2], [3]])
 def test_one_witness_moves_no_leader_while_a_third_node_runs(isr: list[int]) -> None:
     world = Probing()
@@ -105,7 +137,7 @@ def test_one_witness_moves_no_leader_while_a_third_node_runs(isr: list[int]) -> 
     world.propose(isr)
     world.failing = {(1, 2), (1, 3)}
     world.go_on()
-    assert world.state().leader_epoch == 0 and not should_quorum_leader_resign(world.image, 3, [1, 2, 3])
+    assert world.state().leader_epoch == 0 and not world.resigns(3)
 
 
 def test_the_only_other_node_moves_a_leader_only_if_that_takes_no_records() -> None:
@@ -124,7 +156,7 @@ def test_no_leader_moves_if_no_node_can_be_reached() -> None:
     world.doubted = {(witness, node) for witness in (1, 2, 3) for node in (1, 2, 3) if witness != node}
     for node in (3, 1, 2):
         world.close_port(node)
-    assert world.state().leader_epoch == 0 and not should_quorum_leader_resign(world.image, 3, [1, 2, 3])
+    assert world.state().leader_epoch == 0 and not world.resigns(3)
 
 
 @pytest.mark.parametrize("unclean", [False, True])
