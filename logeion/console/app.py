@@ -65,8 +65,8 @@ def create_app(
     - ``/api/cluster``: the nodes, and the partitions with problems.
     - ``/api/access``: what the request's token or login allows.
     - ``/metrics``: the metrics of this node, with the names of Kafka's JMX exporter, and those of ``measured``.
-    - ``/metrics/cluster``: the metrics of the whole cluster, with the names of kafka_exporter. One node is enough to
-      scrape them from.
+    - ``/metrics/cluster``: the metrics of the whole cluster, with the names of kafka_exporter. Each node gives the
+      same.
     """
     rules = guard or Guard()
     routes = [*_build_view_routes(view, measured), *more]

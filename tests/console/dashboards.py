@@ -107,7 +107,8 @@ def use(cluster: Cluster, evaluate: Evaluate) -> None:
     cluster.produce(topic, "one")
     cluster.records(topic)
     commit(cluster.bootstrap, [("watched", topic, 0)])
-    assert not without_data(evaluate, [f"sum(up) == {len(cluster.nodes) + 1}"])
+    nodes = len(cluster.nodes)
+    assert not without_data(evaluate, [f"sum(up) == {nodes + min(nodes, prometheus.count_cluster_targets(nodes))}"])
     cluster.produce(cluster.topic(configs={"logeion.flush": "ack"}), "synced")
     cluster.kill(cluster.actor(f"partition/{topic}-0"))
 

@@ -49,7 +49,7 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
         tests.append(make_rule_test(name, story, alerts, alerts))
         if alerts:
             story.open_at = None
-            story.serve(HOUR if "GroupMissedRecords" in alerts else 2 * MINUTE)
+            story.serve(HOUR if "GroupMissedRecords" in alerts else 7 * MINUTE)
             assert not story.findings
             tests.append(make_rule_test(f"{name}, cured", story, alerts, ()))
     queue = Story()

@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from .prometheus import TARGET_LABELS
+
 _SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 _MANAGER, _CONTROLLER = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
 _TOPICS = "kafka_server_brokertopicmetrics"
@@ -39,7 +41,7 @@ CHARTS: dict[str, list[tuple[str, str, str]]] = {
         (
             "Largest lags",
             "short",
-            "topk(10, sum by (consumergroup) (max without (instance) (kafka_consumergroup_lag_sum)))",
+            f"topk(10, sum by (consumergroup) (max without ({TARGET_LABELS}) (kafka_consumergroup_lag_sum)))",
         ),
         ("Refused batches", "cps", _rate_query("instance", f"{_TOPICS}_failedproducerequests_total")),
         ("Connections", "short", "sum by (instance) (kafka_server_socket_server_metrics_connection_count)"),
@@ -87,11 +89,10 @@ def grafana() -> None:
 
 def build_dashboard() -> dict[str, Any]:
     """The dashboard. A person chooses the data source and the cluster's jobs at its top."""
-    panels = []
-    for number, (title, query, bad) in enumerate(FIGURES):
-        steps: list[object] = [{"color": "green", "value": None}, {"color": "red", "value": 1}]
-        colors = {"thresholds": {"mode": "absolute", "steps": steps[: 1 + bad]}}
-        panels.append(_panel_layout("stat", title, 4 * number, 0, 4, 4) | _panel_query_fields(query, colors))
+    panels = [
+        _panel_layout("stat", title, 4 * number, 0, 4, 4) | _figure_fields(query, bad)
+        for number, (title, query, bad) in enumerate(FIGURES)
+    ]
     y = 4
     for row, charts in CHARTS.items():
         panels.append(_panel_layout("row", row, 0, y, 24, 1))
@@ -124,11 +125,22 @@ def _panel_layout(kind: str, title: str, x: int, y: int, width: int, height: int
     return {"type": kind, "title": title, "gridPos": {"x": x, "y": y, "w": width, "h": height}}
 
 
-def _panel_query_fields(query: str, defaults: object) -> dict[str, Any]:
+def _figure_fields(query: str, bad: bool) -> dict[str, Any]:
+    """A figure is green only if it is known now. Grafana paints missing data in the colour of the first step."""
+    steps = [("red", None), ("green", 0), ("red", 1)] if bad else [("red", None), ("green", 1)]
+    thresholds = {"mode": "absolute", "steps": [{"color": color, "value": value} for color, value in steps]}
+    # Without a controller, the nodes that are left report zeros.
+    known = f"{query} and on () {_CONTROLLER}_activecontrollercount == 1"
+    # For a range query, Grafana would show the last value of the whole hour.
+    return _panel_query_fields(known, {"thresholds": thresholds, "noValue": "unknown"}, instant=True, range=False)
+
+
+def _panel_query_fields(query: str, defaults: object, **options: bool) -> dict[str, Any]:
     label = re.search(r"by \((\w+)", query)
     target = {
         "refId": "A",
         "expr": re.sub(r"\b(?:kafka|logeion|process)_\w+", r'\g<0>{job=~"$job"}', query),
         "legendFormat": "{{" + label[1] + "}}" if label else "",
+        **options,
     }
     return {"datasource": _SOURCE, "targets": [target], "fieldConfig": {"defaults": defaults, "overrides": []}}

@@ -17,6 +17,7 @@ import click
 from logeion.certificates import LOOPBACK
 from logeion.cli.generate import layout
 from logeion.cli.generate.layout import ADMIN_PORT, CLUSTER_PORT, KAFKA_PORT, SECURED_PORT, render_template
+from logeion.cli.generate.prometheus import count_cluster_targets
 from logeion.cli.generate.secured import CERTS, issue_node_certificates, render_secured_files
 from logeion.cli.kit.terminal import print_out
 from logeion.console import tokens
@@ -218,7 +219,8 @@ def _render_pod_monitor(cluster: Cluster) -> str:
             f"    secret: {{name: {cluster.name}-metrics, key: ca.pem}}",
         )
     connection = textwrap.indent("\n".join(lines), " " * 6)
-    return render_template("podmonitor.yaml", **vars(cluster), labels=cluster.labels_yaml, connection=connection)
+    values = {"labels": cluster.labels_yaml, "cluster_targets": count_cluster_targets(cluster.replicas)}
+    return render_template("podmonitor.yaml", **vars(cluster), **values, connection=connection)
 
 
 def _print_next_steps(cluster: Cluster, out: Path) -> None:

@@ -9,6 +9,19 @@ from collections.abc import Sequence
 import click
 
 RULES_FILE = "logeion-rules.yml"
+# The labels that tell the targets of one job apart. The Prometheus Operator adds the second.
+TARGET_LABELS = "instance, pod"
+# After a failover the figures are missing for some scrapes, and a new coordinator times a standstill from zero.
+KEEP_FIRING = "5m"
+_CLUSTER_JOB = '"logeion-cluster(/.*)?"'
+_NODE_UP = f'up{{job=~"logeion.*",job!~{_CLUSTER_JOB}}}'
+# Both jobs scrape some of the nodes.
+_NODE_DOWN = f"{_NODE_UP} == 0 or ignoring (job) up{{job=~{_CLUSTER_JOB}}} == 0"
+_CLUSTER_DOWN = (
+    # A deleted pod is no target any more, and has no "up".
+    f"max by (job) (max_over_time({_NODE_UP}[1d])) unless on (job) {_NODE_UP} == 1 "
+    f'or max by (job) (ALERTS{{alertname="LogeionClusterDown"}}) unless on () {_NODE_UP}'
+)
 _MANAGER, _CONTROLLER = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
 _NODE, _FILE = "{{ $labels.instance }}", "{{ $labels.file }}"
 _DAYS_LEFT = "(logeion_certificate_expiry_timestamp_seconds - time()) / 86400"
@@ -18,26 +31,29 @@ _GROUP, _PARTITION = "Group {{ $labels.consumergroup }}", "{{ $labels.topic }}-{
 _DESCRIBE = "Run: logeion group describe {{ $labels.consumergroup }}"
 _OURS, _KAFKAS = "logeion_consumergroup", "kafka_consumergroup"
 _NO_MEMBERS = f"on (job, instance, consumergroup) {_KAFKAS}_members == 0"
-_WITHOUT_ALERT = "max without (alertname, alertstate, severity)"
+_SAME_ALERT = f"ignoring ({TARGET_LABELS}, alertname, alertstate, severity)"
 _STUCK = (
     f"({_OURS}_standstill_seconds > 90 or {_OURS}_standstill_attempts >= 3) and {_OURS}_lag_records > 1 "
     # A new group that begins at the end of a quiet topic has nothing to commit.
     f"and ({_KAFKAS}_current_offset or delta({_OURS}_lag_records[1d]) > 0) "
     # A new coordinator does not know that the last member was stuck, so the alert remembers it.
-    f'or {_WITHOUT_ALERT} (max_over_time(ALERTS{{alertname="LogeionGroupStuck"}}[5m])) '
-    f"and {_KAFKAS}_lag > 1 and changes({_KAFKAS}_current_offset[6m]) == 0 and {_NO_MEMBERS}"
+    f"or {_KAFKAS}_lag > 1 and changes({_KAFKAS}_current_offset[6m]) == 0 and {_NO_MEMBERS} "
+    f'and {_SAME_ALERT} max_over_time(ALERTS{{alertname="LogeionGroupStuck"}}[5m])'
 )
 _ABSENT = (
     f"(count_over_time({_OURS}_assigned[1d]) > on (job, instance) group_left sum_over_time(up[1d]) / 2 "
     f"and {_KAFKAS}_lag_sum > min_over_time({_KAFKAS}_lag_sum[1h]) "
     # A long outage must not turn a service into a group that is usually absent.
-    f'or {_WITHOUT_ALERT} (max_over_time(ALERTS{{alertname="LogeionGroupAbsent",alertstate="firing"}}[30m]))) '
+    f"or {_KAFKAS}_lag_sum "
+    f'and {_SAME_ALERT} max_over_time(ALERTS{{alertname="LogeionGroupAbsent",alertstate="firing"}}[30m])) '
     f"and {_KAFKAS}_lag_sum > 0 and {_NO_MEMBERS}"
 )
 
 # By severity: the alert, its condition, how long the condition must hold, and what a person is told.
+# An alert whose text names no node is about the cluster: it fires once, however many nodes report its condition.
 ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
     "critical": [
+        ("ClusterDown", _CLUSTER_DOWN, "1m", "Prometheus reaches no node of {{ $labels.job }}. Start the nodes."),
         (
             "NoController",
             f"sum by (job) ({_CONTROLLER}_activecontrollercount) < 1",
@@ -54,7 +70,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "PartitionsStalled",
             "logeion_partitions_stalled > 0",
             "1m",
-            "{{ $value }} partitions have a leader that takes no records. Run: logeion cluster health",
+            f"{_NODE} leads {{{{ $value }}}} partitions that take no records. Run: logeion cluster health",
         ),
         (
             "CertificateAlmostExpired",
@@ -64,7 +80,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
         ),
         (
             "UnderMinIsr",
-            f"{_MANAGER}_underminisrpartitioncount > 0",
+            f"sum without ({TARGET_LABELS}) ({_MANAGER}_underminisrpartitioncount) > 0",
             "1m",
             "{{ $value }} partitions refuse acks=all. Run: logeion cluster health",
         ),
@@ -94,11 +110,11 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
         ),
     ],
     "warning": [
-        ("NodeDown", 'up{job=~"logeion.*"} == 0', "1m", f"Prometheus cannot scrape {_NODE}."),
+        ("NodeDown", _NODE_DOWN, "1m", f"Prometheus cannot scrape {_NODE}."),
         ("NodeFenced", f"{_CONTROLLER}_fencedbrokercount > 0", "2m", "A node is fenced. Run: logeion cluster health"),
         (
             "UnderReplicated",
-            f"{_MANAGER}_underreplicatedpartitions > 0",
+            f"sum without ({TARGET_LABELS}) ({_MANAGER}_underreplicatedpartitions) > 0",
             "5m",
             "{{ $value }} partitions lack a copy. Run: logeion cluster health",
         ),
@@ -215,20 +231,32 @@ def render_alert_rules() -> str:
     lines = ["groups:", "  - name: logeion", "    rules:"]
     for severity, alerts in ALERTS.items():
         for name, condition, duration, summary in alerts:
+            of_node = _NODE in summary
+            expression = condition if of_node else f"max without ({TARGET_LABELS}) ({condition})"
             lines += (
                 f"      - alert: Logeion{name}",
-                f"        expr: {json.dumps(condition)}",
+                f"        expr: {json.dumps(expression)}",
                 f"        for: {duration}",
+                *(() if of_node else (f"        keep_firing_for: {KEEP_FIRING}",)),
                 f"        labels: {{severity: {severity}}}",
                 f"        annotations: {{summary: {json.dumps(summary)}}}",
             )
     return "\n".join(lines)
 
 
+def count_cluster_targets(nodes: int) -> int:
+    """How many nodes are scraped for the cluster's metrics: one more than a quorum of three or five can lose.
+
+    Each such scrape asks all nodes, and Prometheus stores each copy. So the other nodes are left out.
+    """
+    return 2 if nodes < 5 else 3
+
+
 def render_scrape_config(nodes: Sequence[str], token_file: str = "", ca_file: str = "") -> str:
-    """A whole prometheus.yml. The first node tells the cluster's metrics, which dashboards must get only once."""
+    """A whole prometheus.yml. The first nodes also tell the cluster's metrics."""
     lines = ["global:", "  scrape_interval: 15s", f"rule_files: [{RULES_FILE}]", "scrape_configs:"]
-    for job, path, targets in (("logeion", "/metrics", nodes), ("logeion-cluster", "/metrics/cluster", nodes[:1])):
+    first = nodes[: count_cluster_targets(len(nodes))]
+    for job, path, targets in (("logeion", "/metrics", nodes), ("logeion-cluster", "/metrics/cluster", first)):
         lines += (f"  - job_name: {job}", f"    metrics_path: {path}")
         if ca_file or any(node.startswith("https://") for node in nodes):
             lines.append("    scheme: https")

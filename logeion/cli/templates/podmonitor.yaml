@@ -17,7 +17,7 @@ $connection
     - path: /metrics/cluster
 $connection
       relabelings:
-        # Dashboards must get the cluster's metrics only once.
-        - {action: keep, regex: $name-1, sourceLabels: [__meta_kubernetes_pod_name]}
+        # Each pod gives the same metrics here, and asks all others for them. These pods are enough for an outage.
+        - {action: keep, regex: "$name-[1-$cluster_targets]", sourceLabels: [__meta_kubernetes_pod_name]}
         - {action: replace, targetLabel: job, replacement: logeion-cluster/$namespace/$name}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}

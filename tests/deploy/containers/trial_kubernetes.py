@@ -109,9 +109,9 @@ def test_the_recipes_for_outside_clients_prometheus_zones_and_larger_volumes(clu
 
 def scrape_metrics(cluster: Deployment) -> None:
     (cluster.folder / "prometheus.yml").write_text(json.dumps(translate_pod_monitor(cluster)))
-    wanted = ['sum(up{job=~"logeion.*"}) == 4', "sum(kafka_brokers) == 3", 'logeion_memory_bytes{instance="logeion-3"}']
+    wanted = ['sum(up{job=~"logeion.*"}) == 5', "min(kafka_brokers) == 3", 'logeion_memory_bytes{instance="logeion-3"}']
     with prometheus_in(cluster.folder) as evaluate:
-        assert not without_data(evaluate, [*wanted, "count(up) == 4"], 120)
+        assert not without_data(evaluate, [*wanted, "count(up) == 5"], 120)
 
 
 def enlarge_volumes(cluster: Deployment) -> None:
