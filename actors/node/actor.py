@@ -55,6 +55,7 @@ from .machine.workers import KIND as WORKER
 from .machine.workers import WORKER_KINDS
 from .monitor.blocking_limits import BlockingLimits
 from .monitor.certificate_watch import CertificateWatch
+from .monitor.history_sampler import keep_history
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
@@ -163,6 +164,7 @@ class NodeShell(Shell):
         )
         self.tell_supervisor(m.ListActors())
         self.admin.defer_until_first_client(self.loop, self._serve_http)
+        self.start_chart_history()
 
     async def open_admin_port(self) -> AdminPort:
         """Bind the port of the admin HTTP, the same one again after a restart."""
@@ -173,6 +175,10 @@ class NodeShell(Shell):
         admin = AdminPort(http.bind, await file.choose_port(http.bind, http.port, first=True), tls)
         file.save_port(admin.port)
         return admin
+
+    def start_chart_history(self) -> None:
+        """Sample the figures of the console's charts, also while no console is open."""
+        self.spawn(keep_history(self.monitor))
 
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""

@@ -60,8 +60,8 @@ def page(browser: Browser, nodes: Cluster) -> Iterator[Page]:
         nodes.heal()
 
 
-def test_the_files_are_under_160_kb() -> None:
-    assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 160_000
+def test_the_files_are_under_170_kb() -> None:
+    assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 170_000
 
 
 def test_the_first_page_waits_for_no_form_and_no_other_page_and_the_rest_follows(page: Page) -> None:
@@ -143,6 +143,34 @@ def test_the_keyboard_finds_a_topic_and_switches_the_theme(page: Page) -> None:
     expect(page.locator("h1")).to_have_text("Topics / orders")
     page.locator("#theme").press("Enter")
     expect(page.locator("body")).to_have_css("background-color", "rgb(16, 19, 24)")
+
+
+def test_the_keyboard_sorts_all_groups_and_the_filter_finds_a_state(page: Page, nodes: Cluster) -> None:
+    topic = nodes.topic()
+    with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
+        for _ in range(54):
+            producer.send(topic, b"job", partition=0)
+    commit(nodes.bootstrap, [(f"reader-{number:02}", topic, 54 - number) for number in range(55)])
+    page.goto(f"/#/groups?topic={topic}")
+    first = page.locator("tbody tr").first
+    expect(page.locator(".pager")).to_contain_text("1–50 of 55")
+    page.keyboard.press("s")
+    page.keyboard.press("Enter")
+    expect(first).to_contain_text("reader-00")
+    expect(page.locator("th[aria-sort=ascending]")).to_have_text("Group")
+    # The chart has the largest lags, although this page of the table lacks them.
+    expect(page.locator(".legend span")).to_have_text([f"reader-{number}" for number in range(50, 55)])
+    page.keyboard.press("Enter")
+    expect(first).to_contain_text("reader-54")
+    page.keyboard.type("/caught up")
+    expect(page.locator("tbody tr td:first-child")).to_have_text(["reader-00"])
+    with logeion.connect(nodes.bootstrap) as client:
+        client.admin.delete_topic(topic)
+    page.goto("/")
+    click(page, "Node")
+    expect(page.locator("th[aria-sort=ascending]")).to_have_text("Node")
+    click(page, "Node")
+    expect(page.locator("tbody td:first-child b")).to_have_text(["3", "2", "1"])
 
 
 def test_a_hidden_tab_asks_nothing(page: Page) -> None:
@@ -327,7 +355,8 @@ def test_a_bad_request_is_told_what_is_wrong(nodes: Cluster) -> None:
             "record?topic=orders&partition=0&offset=100": (404, "no record"),
             "group?name=%ff%00": (404, "no group"),
             "events?level=loud": (400, "level"),
-            "topics?sort=size": (400, "sort"),
+            "topics?sort=colour": (400, "sort"),
+            "history?kind=node": (400, "kind"),
         }.items():
             answer = client.get(path)
             assert answer.status_code == status and word in answer.json()["error"], path
@@ -375,6 +404,25 @@ def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: 
         cwd=tmp_path,
         check=True,
     )
+
+
+def test_a_chart_begins_before_its_page_was_opened(page: Page, nodes: Cluster) -> None:
+    def read_history() -> dict[str, list[int]]:
+        return dict(httpx.get(f"{address(nodes)}/api/history?kind=topic&name=orders", timeout=60).json())
+
+    until(lambda: 0 in read_history()["written"], 90, read_history)
+    later = httpx.get(f"{address(nodes)}/api/topic?name=orders", timeout=60).json()
+    later["at_ms"] += 15_000
+    page.route("**/api/topic?*", lambda route: route.fulfill(json=later))
+    page.goto("/#/topic?name=orders")
+    # The page's own samples cannot reach back, because they all have the same time.
+    expect(page.locator(".chart .x span").first).to_have_text(re.compile(r"^(\d\d+ s|\d+ min) ago"))
+
+
+def test_the_header_is_not_healthy_while_the_findings_are_unknown(page: Page) -> None:
+    page.route("**/api/attention*", lambda route: route.abort())
+    page.goto("/#/topics")
+    expect(page.locator("#health")).to_have_text("Readers unknown")
 
 
 def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:

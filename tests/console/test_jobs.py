@@ -37,7 +37,7 @@ def test_a_failed_instance_is_found_from_a_node_that_does_not_lead_the_reports(t
             expect(row(page, "billing.here.0")).to_contain_text(f"running{pid}")
             expect(row(page, "failed")).to_contain_text("exited with 78")
             page.goto("/#/jobs?match=other")
-            expect(page.locator("main")).to_contain_text("No program has this in its name.")
+            expect(page.locator("main")).to_contain_text("No program has this name or state.")
 
 
 def test_each_order_needs_its_right_and_reaches_the_runner(tmp_path: Path) -> None:

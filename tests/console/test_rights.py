@@ -267,6 +267,12 @@ READS = {
             name for name, topics in topics_by(port.admin.group_offsets, GROUPS).items() if TRIMMED in topics
         },
     ),
+    "/api/history": Read(
+        "kind=topic&name={}",
+        lambda answer: "written" in answer,
+        lambda port, name: bool(port.admin.topic(name)),
+        TOPICS,
+    ),
     "/api/queues": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.queue_backlog, QUEUES)),
     "/api/queue": Read(
         "name={}",

@@ -196,7 +196,7 @@ def test_one_click_on_the_overview_shows_the_member_and_its_offset(users):
 
     with chromium() as browser, watched(browser, address(users.nodes)) as page:
         page.goto(f"/#token={token(users.nodes)}")
-        expect(page.locator("#health")).to_have_text("Needs attention")
+        expect(page.locator("#health")).to_have_text(re.compile(r"^\d+ findings?$"))
         finding = page.locator(".finding", has_text="Group shipping has been stuck")
         expect(finding.locator("code")).to_have_text("logeion group describe shipping")
         photograph("overview")

@@ -86,7 +86,7 @@ async def disks(kafka: Kafka, call: Call) -> object:
 
 async def list_reassignments(kafka: Kafka, call: Call) -> object:
     """``/api/reassignments``."""
-    query = call.parse_query(Listing)
+    query = call.parse_query(Listing).without_order()
 
     async def fetch_reassignments(cluster: Cluster) -> object:
         moves = [

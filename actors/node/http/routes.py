@@ -12,6 +12,7 @@ from logeion.console.steering_routes import build_actor_and_fault_routes
 from ..monitor.attention_api import AttentionApi
 from ..monitor.cluster_api import ClusterApi
 from ..monitor.groups_api import GroupsApi
+from ..monitor.history_api import HistoryApi
 from ..monitor.jobs_api import JobsApi
 from ..monitor.measured import Measured
 from ..monitor.mirrors_api import MirrorsApi
@@ -38,6 +39,7 @@ def build_application(node: NodeView, guard: Guard) -> Starlette:
     routes += GroupsApi(monitor, cluster.logs, users).routes
     routes += AttentionApi(monitor, users).routes
     routes += QueuesApi(monitor, users).routes
+    routes += HistoryApi(monitor, users).routes
     routes += ProducersApi(monitor, users).routes
     routes += JobsApi(monitor, users).routes
     routes += MirrorsApi(monitor, users).routes

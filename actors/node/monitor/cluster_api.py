@@ -135,7 +135,7 @@ class ClusterApi:
     async def _list_topics(self, call: Call) -> object:
         query = call.parse_query(Listing)
         logs, at_ms = await self.logs.get_or_refresh()
-        rights, match = self._users.permissions_for(call), query.match.lower()
+        rights = self._users.permissions_for(call)
 
         def topic_sort_key(topic: Topic) -> tuple[int, bool, str, str, Topic]:
             problems = (self._partition_problem(topic, state, rights) for state in topic.partitions.values())
@@ -143,13 +143,19 @@ class ClusterApi:
             return _RANKS[worst], topic.internal, topic.name, worst, topic
 
         await wait_for_time_slice()
-        ranks = sorted(
-            await map_in_time_slices(
-                topic_sort_key, (row for row in await self._visible_topics(rights) if match in row.name.lower())
-            )
-        )
-        page, sizes = ranks[query.skip : query.skip + query.limit], rights.allows(DESCRIBE, CLUSTER)
-        rows = await map_in_time_slices(lambda row: _topic_row(row[4], row[3], logs, sizes), page)
+        ranks = sorted(await map_in_time_slices(topic_sort_key, await self._visible_topics(rights)))
+        if query.match:
+            ranks = [rank for rank in ranks if query.matches(rank[2], rank[3] or "in sync")]
+        sizes, history = rights.allows(DESCRIBE, CLUSTER), self._monitor.history
+
+        def list_row(rank: tuple[int, bool, str, str, Topic]) -> dict[str, object]:
+            rate = history.latest(("topic", rank[2]), "written")
+            return {**_topic_row(rank[4], rank[3], logs, sizes), "written_per_s": rate}
+
+        if query.sort:
+            rows = query.page_of(query.sort_rows(await map_in_time_slices(list_row, ranks)))
+        else:
+            rows = await map_in_time_slices(list_row, query.page_of(ranks))
         return {"total": len(ranks), "rows": rows, "at_ms": at_ms}
 
     def _partition_problem(self, topic: Topic, state: PartitionChanged, rights: Permissions) -> str:

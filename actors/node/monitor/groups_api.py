@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
 from operator import attrgetter
 
@@ -12,7 +14,7 @@ from msgspec.structs import asdict, replace
 
 from logeion.console.access import Need
 from logeion.console.attention import find_group_problems
-from logeion.console.progress import GroupVerdicts, Member, State, Totals, Verdict, sum_progress
+from logeion.console.progress import RANKS, GroupVerdicts, Member, State, Totals, Verdict, sum_progress
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 from logeion.wire.receipts import is_receipt_group
@@ -24,7 +26,7 @@ from ...rules.consumer_protocol import decode_assigned_topics
 from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name, partition_for_group
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC, Permissions
 from .attention_api import finding_to_json
-from .queries import Listing, Named, Query
+from .queries import LARGEST, Listing, Named, Query
 from .service import Monitor
 from .user_rights import UserRights
 from .verdicts import Offsets, assess_group_progress, redact_verdicts_for_user
@@ -66,13 +68,15 @@ class ProgressQuery(Query, frozen=True):
     name: str | None = None
 
 
-class Listed(msgspec.Struct, frozen=True, gc=False):
-    """What sorting and filtering need of a group. Only the groups of one page get a whole row."""
+class Listed(msgspec.Struct, gc=False):
+    """What the list's own order needs of a group. The whole ``row`` is made when a request needs it."""
 
     order: tuple[bool, bool, bool, int, str]
     name: str
     topics: list[str]
     group: m.GroupPositions
+    lag: int | None
+    row: GroupRow | None = None
 
 
 class _Gathered:
@@ -120,16 +124,25 @@ class GroupsApi:
         image, rights = self._monitor.node_state.image, self._users.permissions_for(call)
         rows = await gathered.visible_rows(image, rights)
         await wait_for_time_slice()
-        match, topic = query.match.lower(), query.topic
-        if match or topic:
-            rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
         offsets = gathered.offsets
+
+        def whole_row(entry: Listed) -> GroupRow:
+            entry.row = entry.row or _group_row(image, offsets, entry.group, rights)
+            return entry.row
+
+        if query.topic:
+            rows = [row for row in rows if query.topic in row.topics]
+        if query.matches_state(*RANKS):
+            await map_in_time_slices(whole_row, rows)
+        if query.match:
+            rows = [row for row in rows if query.matches(row.name, row.row.progress if row.row else "")]
+        largest = heapq.nlargest(LARGEST, (row for row in rows if row.lag), key=attrgetter("lag"))
+        if query.sort.removeprefix("-") in ("", "rank", "name", "lag"):
+            shown: Sequence[GroupRow] = await map_in_time_slices(whole_row, query.page_of(query.sort_rows(rows)))
+        else:
+            shown = query.page_of(query.sort_rows(await map_in_time_slices(whole_row, rows)))
         left_out = offsets.left_out if rights.allows(DESCRIBE, CLUSTER) else None
-        shown = rows[query.skip : query.skip + query.limit]
-        page = {
-            "total": len(rows),
-            "rows": await map_in_time_slices(lambda row: _group_row(image, offsets, row.group, rights), shown),
-        }
+        page = {"total": len(rows), "rows": shown, "largest": [{"name": row.name, "lag": row.lag} for row in largest]}
         return {**page, "complete": offsets.all_groups, "left_out": left_out, "at_ms": offsets.at_ms}
 
     async def _fetch_group_with_offsets(self, name: str) -> tuple[m.GroupDescribed, Offsets]:
@@ -223,9 +236,8 @@ def _make_list_entry(
         return None
     if group.members or any(entry[2].attempts for entry in group.histories) or is_receipt_group(name):
         row = _group_row(image, offsets, group, rights)
-        return Listed(
-            (row.hidden, not row.standstill_ms, row.lag is not None, -(row.lag or 0), name), name, row.topics, group
-        )
+        order = (row.hidden, not row.standstill_ms, row.lag is not None, -(row.lag or 0), name)
+        return Listed(order, name, row.topics, group, row.lag, row)
     topics, lag, hidden, known = [], 0, False, True
     for topic_id, positions in group.topics.items():
         if (topic := image.topics.get(topic_id)) is None:
@@ -240,7 +252,7 @@ def _make_list_entry(
             else:
                 known = False
     known = known and not hidden
-    return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group)
+    return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group, lag if known else None)
 
 
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:

@@ -35,7 +35,7 @@ class JobsApi:
 
     async def _list_jobs(self, call: Call) -> object:
         query = call.parse_query(Listing)
-        found = [job for job in await self._jobs.get_or_refresh() if query.match.lower() in job.name.lower()]
+        found = [job for job in await self._jobs.get_or_refresh() if query.matches(job.name, job.state)]
         rights = self._users.permissions_for(call)
         seen = [job for job in found if rights.allows(READ, TOPIC, jobs.STATUS_PREFIX + job.name)]
         return query.paginate(

@@ -6,7 +6,7 @@ from msgspec.structs import asdict
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.time_slices import Recent, wait_for_time_slice
+from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 from logeion.wire.mirrors import MirrorDescription
 
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE
@@ -60,11 +60,11 @@ class MirrorsApi:
         gathered, at_ms = await self._mirrors.get_or_refresh()
         if query.name not in gathered:
             raise HttpError(404, f"there is no mirror {query.name}")
-        (summary, mirror), match = gathered[query.name], query.match.lower()
-        found = [row for row in mirror.partitions if match in row.topic.lower()]
-        rows = [asdict(row) | {"lag": lag_if_reliable(row)} for row in found[query.skip : query.skip + query.limit]]
+        summary, mirror = gathered[query.name]
+        found = [row for row in mirror.partitions if query.matches(row.topic, row.state)]
+        rows = await map_in_time_slices(lambda row: asdict(row) | {"lag": lag_if_reliable(row)}, found)
         details = {"problems": mirror.problems, "notes": mirror.notes}
-        return {**summary, **details, "total": len(found), "rows": rows, "at_ms": at_ms}
+        return {**summary, **details, **query.paginate(rows), "at_ms": at_ms}
 
 
 def _summarize_mirror(mirror: MirrorDescription) -> dict[str, object]:

@@ -71,6 +71,12 @@ class OffsetsGathering(Component):
         topics = {entry[0] for group in offsets.groups for entry in group.histories}
         return await self._add_log_offsets_and_details(offsets, list(topics.intersection(image.topics)))
 
+    async def gather_quietly(self) -> Offsets:
+        """The watched groups and all open logs, for a caller that nobody waits for. No log is opened or read."""
+        offsets = await self._fetch_group_offsets(m.ListPositions(watched=True))
+        offsets.logs = await self.gather_log_ends(background=True)
+        return offsets
+
     async def _add_log_offsets_and_details(self, offsets: Offsets, topics: list[str] | None) -> Offsets:
         offsets.groups = [group for group in offsets.groups if not group.share]
         offsets.logs = await self.gather_log_ends(topics)
@@ -85,7 +91,7 @@ class OffsetsGathering(Component):
         )
         return found
 
-    async def gather_share_group_backlogs(self) -> Backlogs:
+    async def gather_share_group_backlogs(self, *, members: bool = True) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
         topic = self._peers.image().topic(QUEUES_TOPIC)
         if topic is None:
@@ -98,7 +104,7 @@ class OffsetsGathering(Component):
             )
 
         listed, stores = await asyncio.gather(
-            self._fetch_group_offsets(m.ListPositions()),
+            self._fetch_group_offsets(m.ListPositions(watched=not members)),
             asyncio.gather(*map(query_queue_store, topic.partitions.values())),
         )
         return Backlogs(

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import heapq
 from collections import defaultdict
+from operator import attrgetter
 
 import msgspec
 
@@ -15,7 +17,7 @@ from ...metadata.image import MetadataImage
 from ...rules.queue_settings import QueueSettings
 from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Permissions
 from .offset_samples import Backlogs
-from .queries import Listing, Named
+from .queries import LARGEST, Listing, Named
 from .service import Monitor
 from .user_rights import UserRights
 
@@ -74,7 +76,9 @@ class QueuesApi:
         query = call.parse_query(Listing)
         backlogs, rows, at_ms = await self._visible_queues(self._users.permissions_for(call))
         await wait_for_time_slice()
-        page = query.paginate([row for name, row in rows.items() if query.match.lower() in name.lower()])
+        found = [row for name, row in rows.items() if query.matches(name)]
+        largest = heapq.nlargest(LARGEST, (row for row in found if row.waiting), key=attrgetter("waiting"))
+        page = {**query.paginate(found), "largest": [{"name": row.name, "waiting": row.waiting} for row in largest]}
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
 
     async def _get_queue(self, call: Call) -> object:
@@ -89,19 +93,19 @@ class QueuesApi:
         image = self._monitor.node_state.image
         entries = _visible_entries(image, [entry for entry in backlogs.entries if entry.group == query.name], rights)
         entries.sort(key=lambda entry: (-entry.waiting, image.topics[entry.topic_id].name, entry.partition))
-        partitions = [
-            {
+        partitions = await map_in_time_slices(
+            lambda entry: {
                 **msgspec.structs.asdict(_queue_row(image, image.topics[entry.topic_id].name, 0, [entry], rights)),
                 "partition": entry.partition,
                 "start": entry.start,
-            }
-            for entry in entries[query.skip : query.skip + query.limit]
-        ]
+            },
+            entries,
+        )
         letters = QueueSettings.from_configs(image.config_overrides("group", query.name)).dead_letter_topic
         sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
         may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
         queue = {**msgspec.structs.asdict(rows[query.name]), "may": may}
-        return {**queue, "total": len(entries), "rows": partitions, "complete": backlogs.complete, "at_ms": at_ms}
+        return {**queue, **query.paginate(partitions), "complete": backlogs.complete, "at_ms": at_ms}
 
 
 def _visible_entries(image: MetadataImage, entries: list[m.QueueEntry], rights: Permissions) -> list[m.QueueEntry]:

@@ -48,7 +48,7 @@ class SchemasApi:
         ]
 
     async def _list_subjects(self, call: Call) -> object:
-        query = call.parse_query(Listing)
+        query = call.parse_query(Listing).without_order()
         return await self._query_registry(call, m.ListSubjects(match=query.match, skip=query.skip, limit=query.limit))
 
     async def _get_subject(self, call: Call) -> object:

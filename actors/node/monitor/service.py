@@ -20,6 +20,7 @@ from ...storage.remote_view import RemoteReads
 from ..machine.state import NodeState
 from .chronicle import Chronicle
 from .event_log import EventLog
+from .history import History
 from .log_search import LogSearch
 from .offsets import OffsetsGathering
 from .peers import Peers
@@ -40,6 +41,7 @@ class Monitor(Component):
         alone = not shell.config.cluster.voters
         self.peers: Peers = Peers(system, spec.node, spec.run_dir, alone=alone, image=lambda: node_state.image)
         self.offsets: OffsetsGathering = OffsetsGathering(self.peers, lanes)
+        self.history: History = History()
         self._log = EventLog(system.loop)
         self.chronicle: Chronicle = Chronicle(spec.node, system.now_ms, self._log.write)
         self._system = system

@@ -49,7 +49,7 @@ class TransactionsApi:
             )
             entries = list(compress(entries, seen))
         await wait_for_time_slice()
-        topics, match = self._monitor.node_state.image.topics, query.match.lower()
+        topics = self._monitor.node_state.image.topics
         held = [log for log in logs.values() if log.held_back and log.topic_id in topics]
         # The Kafka port tells a partition's producers only to a user who may read it.
         held = [log for log in held if rights.allows(READ, TOPIC, topics[log.topic_id].name)]
@@ -64,5 +64,5 @@ class TransactionsApi:
             }
             for log in sorted(held, key=lambda log: -log.transaction_idle_ms)[: query.limit]
         ]
-        page = query.paginate([entry for entry in entries if match in entry.transactional_id.lower()])
+        page = query.paginate([entry for entry in entries if query.matches(entry.transactional_id, entry.state)])
         return {**page, "complete": complete, "partitions": partitions, "at_ms": at_ms}

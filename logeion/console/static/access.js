@@ -3,7 +3,7 @@
 import { addAcl, deleteAcl, deleteQuota, deleteUser, QUOTAS, setPassword, setQuota, whose } from "./access_acts.js";
 import { getCalmly } from "./api.js";
 import { h } from "./dom.js";
-import { address, badge, button, card, empty, listing, pager, rowButton, table } from "./parts.js";
+import { address, badge, button, card, empty, listing, listTable, rowButton } from "./parts.js";
 
 const LISTS = {
   users: {
@@ -25,9 +25,9 @@ const LISTS = {
     add: () => button("Add ACL", addAcl, "primary"),
     columns: [
       ["Principal", "principal", "name"],
-      ["Operation", (acl) => badge(operation(acl), acl.deny ? "bad" : "good")],
-      ["Resource", resource, "name"],
-      ["From", (acl) => (acl.host === "*" ? h("span.muted", "any host") : acl.host)],
+      ["Operation", (acl) => badge(operation(acl), acl.deny ? "bad" : "good"), "", "operation"],
+      ["Resource", resource, "name", "resource,name"],
+      ["From", (acl) => (acl.host === "*" ? h("span.muted", "any host") : acl.host), "", "host"],
     ],
     actions: (acl) => rowButton("Delete", `${acl.principal} ${operation(acl)} ${acl.name}`, () => deleteAcl(acl)),
   },
@@ -74,7 +74,7 @@ export function accessPage(visit) {
     return card("", [
       top,
       list.total
-        ? [h("div.stacked", table(list.rows, JSON.stringify, [...columns, ...last])), pager(visit, list)]
+        ? h("div.stacked", listTable(visit, list, JSON.stringify, [...columns, ...last]))
         : empty(visit.parameters.match ? "Nothing has this in its name." : none),
       changes && name === "users" && !safe(may) && h("div.pager", "Passwords can be set only over HTTPS."),
     ]);

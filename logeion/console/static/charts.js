@@ -1,5 +1,6 @@
-// Live charts. The browser keeps their history, so a closed console costs the cluster nothing.
+// Charts. The browser keeps the last minutes, and the node the hour before them.
 
+import { get } from "./api.js";
 import { h } from "./dom.js";
 import { duration, short } from "./format.js";
 
@@ -8,6 +9,8 @@ const RATE_MS = 2_000;
 // The time without a sample after which a series begins again.
 const GAP_MS = 8_000;
 const SERIES_MAX = 1_000;
+// The node takes a sample at most this often.
+const PAST_MS = 15_000;
 
 class Series {
   points = [];
@@ -55,6 +58,27 @@ export function rates(name, at, total, over) {
   return series(`rate of ${name}`).add(at, series(name).add(at, total).rate(over));
 }
 
+// The node's answers, by subject. Another user must not see them.
+const pasts = new Map();
+addEventListener("token", () => [pasts, all].forEach((kept) => kept.clear()));
+
+/** A live series, after the node's history of that figure. No page waits for the history. */
+export function withPast(live, kind, name, figure) {
+  const [key, now] = [`${kind} ${name}`, performance.now()];
+  for (const [other, { at }] of pasts) {
+    if (now - at > 2 * PAST_MS) pasts.delete(other);
+  }
+  const past = pasts.get(key) ?? pasts.set(key, { at: -Infinity }).get(key);
+  if (now - past.at > PAST_MS) {
+    past.at = now;
+    get("history", { kind, name }).then((answer) => (past.answer = answer), () => (past.answer = null));
+  }
+  const points = live.points.slice(Math.max(live.points.findIndex(({ value }) => value !== null), 0));
+  const earlier = (past.answer?.at_ms ?? []).map((at, index) => ({ at, value: past.answer[figure][index] }));
+  const last = live.last ?? (points.length < 2 ? earlier.at(-1)?.value : null);
+  return { points: [...earlier.filter(({ at }) => !(at >= points[0]?.at)), ...points], last };
+}
+
 function scaleOf(lines) {
   const points = lines.flatMap((line) => line.points);
   const end = Math.max(...points.map((point) => point.at));
@@ -99,12 +123,13 @@ export function chart(title, labelled, format = short) {
     h("figcaption", h("h2", title), legend),
     h("div.y", [scale.top, scale.top / 2, 0].map((value) => h("span", format(value)))),
     plot(lines, scale, { role: "img", "aria-label": title }),
-    h("div.x", h("span", `${duration(scale.span)} ago`), h("span", "now")),
+    h("div.x", [1, 0.5].map((part) => h("span", `${duration(scale.span * part)} ago`)), h("span", "now")),
   );
 }
 
-export function topChart(title, { rows }, lineOf) {
-  const top = rows.filter((row) => !row.hidden).slice(0, 5).sort((left, right) => left.name.localeCompare(right.name));
+/** The order of the names keeps each line's colour. */
+export function topChart(title, rows, lineOf) {
+  const top = rows.toSorted((left, right) => left.name.localeCompare(right.name));
   return top.length > 0 && chart(title, top.map((row) => [row.name, lineOf(row)]));
 }
 

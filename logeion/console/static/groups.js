@@ -1,13 +1,13 @@
 // The consumer groups by lag, and one group with its partitions and members.
 
 import { get, getCalmly } from "./api.js";
-import { chart, rates, series, topChart, trend } from "./charts.js";
+import { chart, rates, series, topChart, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { eventList } from "./events.js";
 import { count, duration, plural, short } from "./format.js";
 import {
-  badge, bold, card, detail, empty, figure, finding, hiddenFigures, linkTo, listing, named, noneSeen, notice, offered,
-  onDemand, pager, recordsLink, table, tiles,
+  badge, bold, card, detail, empty, figure, finding, hiddenFigures, linkTo, listing, listTable, named, noneSeen,
+  notice, offered, onDemand, recordsLink, tiles, wholeTable,
 } from "./parts.js";
 
 // Twice the interval at which clients commit by default.
@@ -41,19 +41,20 @@ export function groupsPage(visit) {
     if (!list.total) return warning || card("", await noneSeen(visit, "group", "There are no consumer groups yet."));
     return [
       warning,
-      topChart("Largest lags", list, (group) => lags(group, list.at_ms)),
-      card("", [groupTable(list), pager(visit, list)]),
+      topChart("Largest lags", list.largest, (group) => withPast(lags(group, list.at_ms), "group", group.name, "lag")),
+      card("", groupTable(visit, list)),
       list.left_out > 0 && empty(`Not listed: ${plural(list.left_out, "unused group")}.`, "logeion group ls --all"),
     ];
   }
   return { title: topic ? `Groups of ${topic}` : "Groups", filter: "Filter groups", draw };
 }
 
-function groupTable({ rows, at_ms }) {
+function groupTable(visit, list) {
+  const { at_ms } = list;
   const more = (topics) => (topics.length > TOPICS_NAMED ? ` and ${topics.length - TOPICS_NAMED} more` : "");
-  return table(rows, "name", [
-    ["Group", linkTo("group"), "name"],
-    ["Progress", progress, "name"],
+  return listTable(visit, list, "name", [
+    ["Group", linkTo("group"), "name", "name"],
+    ["Progress", progress, "name", "rank"],
     ["Topics", ({ topics }) => topics.slice(0, TOPICS_NAMED).join(", ") + more(topics), "name.wide"],
     detail("Members", "members"),
     ["Committed/s", (group) => short(commits(group, at_ms).last), "number.wide"],
@@ -84,22 +85,22 @@ export function groupPage(visit) {
         ["Oldest unread", age(group.lag_ms)],
       ),
       !group.hidden && h("div.pair",
-        chart("Lag", [["records", lags(group, group.at_ms)]]),
+        chart("Lag", [["records", withPast(lags(group, group.at_ms), "group", name, "lag")]]),
         chart("Records per second", [["committed", commits(group, group.at_ms)]]),
       ),
-      card("Partitions", [partitionTable(group), pager(visit, group)]),
-      card("Members", group.members.length ? memberTable(group) : empty(none), protocol),
+      card("Partitions", partitionTable(visit, group)),
+      card("Members", group.members.length ? memberTable(visit, group) : empty(none), protocol),
       events.length > 0 && card("Latest rebalances", eventList(events)),
     ];
   }
   return { title: name, tools, draw };
 }
 
-function partitionTable(group) {
-  return table(group.rows, named, [
-    ["Partition", (row) => recordsLink(row, row.position ?? row.committed ?? 0), "name"],
-    ["Progress", progress, "name"],
-    ["Member", ({ member }) => (member ? `${member.client_id} at ${member.host}` : "–"), "name.wide"],
+function partitionTable(visit, group) {
+  return listTable(visit, group, named, [
+    ["Partition", (row) => recordsLink(row, row.position ?? row.committed ?? 0), "name", "topic,partition"],
+    ["Progress", progress, "name", "rank"],
+    ["Member", ({ member }) => (member ? `${member.client_id} at ${member.host}` : "–"), "name.wide", "member.client_id"],
     detail("Committed", "committed"),
     detail("End offset", "end"),
     detail("Oldest unread", "lag_ms", age),
@@ -107,8 +108,8 @@ function partitionTable(group) {
   ]);
 }
 
-function memberTable({ members }) {
-  return table(members, "id", [
+function memberTable(visit, { members }) {
+  return wholeTable(visit, "members", members, "id", [
     ["Client", "client_id", "name"],
     ["Host", "host"],
     ["Member id", "id", "name.wide.muted"],

@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { h, show } from "./dom.js";
 import { count, short, unlessZero } from "./format.js";
 import {
-  badge, card, detail, empty, figure, linkTo, listing, noneSeen, notice, offered, onDemand, pager, table,
+  badge, card, detail, empty, figure, linkTo, listing, listTable, noneSeen, notice, offered, onDemand, wholeTable,
 } from "./parts.js";
 
 const TONES = { running: "good", finished: "plain", stopped: "plain", failed: "bad", lost: "bad", unknown: "bad" };
@@ -26,7 +26,7 @@ export function jobsPage(visit) {
   async function draw() {
     const list = await get("jobs", listing(visit));
     return card("Programs", list.total
-      ? [jobTable(list.rows), pager(visit, list)]
+      ? jobTable(visit, list)
       : await noneSeen(visit, "program", "No program runs.", "logeion run --name billing -n 4 -- python billing.py"));
   }
   return { filter: "Filter programs", draw };
@@ -50,7 +50,7 @@ export function jobPage(visit) {
     return [
       restarting.length > 0 && notice("plain", `A restart is under way on ${restarting.join(", ")}.`),
       job.problem !== "" && notice("bad", job.problem),
-      card("Instances", rows.length ? instanceTable(rows) : empty(none)),
+      card("Instances", rows.length ? instanceTable(visit, rows) : empty(none)),
     ];
   }
   return { title: name, tools, draw };
@@ -70,27 +70,28 @@ function buttons({ name, runners, may }) {
 
 /** A figure has its column while any row has a value. */
 function figureColumns(rows) {
-  return FIGURES.map(([head, cell, style]) => [head, ({ figures }) => (figures ? cell(figures) : "–"), style])
+  return FIGURES
+    .map(([head, cell, style, by]) => [head, ({ figures }) => (figures ? cell(figures) : "–"), style, `figures.${by}`])
     .filter(([, cell]) => rows.some((row) => cell(row) !== "–"));
 }
 
-function jobTable(rows) {
+function jobTable(visit, list) {
   const known = (cell) => (row) => (row.state === "unknown" ? "–" : cell(row));
-  return table(rows, "name", [
-    ["Program", linkTo("job"), "name"],
-    ["State", stateOf],
-    ["Running", known((row) => `${count(row.running)} of ${count(row.wanted)}`), "number"],
+  return listTable(visit, list, "name", [
+    ["Program", linkTo("job"), "name", "name"],
+    ["State", stateOf, "", "rank"],
+    ["Running", known((row) => `${count(row.running)} of ${count(row.wanted)}`), "number", "running"],
     ["Hosts", known((row) => count(row.runners.filter(alive).length)), "number.wide"],
-    ["Restarts", known((row) => count(row.restarts)), "number"],
-    ...figureColumns(rows),
+    ["Restarts", known((row) => count(row.restarts)), "number", "restarts"],
+    ...figureColumns(list.rows),
     ["Problem", "problem", "wide"],
   ]);
 }
 
-function instanceTable(rows) {
-  return table(rows, "id", [
+function instanceTable(visit, rows) {
+  return wholeTable(visit, "instances", rows, "id", [
     ["Instance", "id", "name"],
-    ["State", stateOf],
+    ["State", stateOf, "", "state"],
     ["Pid", (row) => row.pid || "", "number.wide"],
     figure("Restarts", "restarts"),
     ...figureColumns(rows),

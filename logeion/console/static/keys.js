@@ -9,6 +9,9 @@ export function onKey(event) {
     document.querySelectorAll("nav a:not([hidden])")[event.key - 1]?.click();
   } else if (event.key === "/") {
     document.querySelector("input[type=search]")?.focus();
+  } else if (event.key === "s") {
+    const heads = [...document.querySelectorAll("main .sort")].filter((head) => head.checkVisibility());
+    heads[(heads.indexOf(document.activeElement) + 1) % heads.length]?.focus();
   } else if (event.key === "j" || event.key === "k") {
     moveFocus(event.key === "j" ? 1 : -1);
   } else {

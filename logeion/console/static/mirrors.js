@@ -1,11 +1,11 @@
 // The mirrors with their lag, and one mirror with its partitions.
 
 import { get } from "./api.js";
-import { chart, series, trend } from "./charts.js";
+import { chart, series, trend, withPast } from "./charts.js";
 import { h } from "./dom.js";
 import { bytes, count, sentence, unlessZero } from "./format.js";
 import {
-  badge, bold, card, detail, empty, figure, linkTo, listing, named, notice, pager, table, tiles, topicLink,
+  badge, bold, card, detail, empty, figure, linkTo, listing, listTable, named, notice, tiles, topicLink,
 } from "./parts.js";
 
 // Each other state is the cause of a stop.
@@ -29,9 +29,9 @@ export function mirrorsPage(visit) {
     if (!list.total) return card("", empty("There are no mirrors.", "logeion mirror create NAME --from ADDRESS"));
     const linked = linkTo("mirror");
     const failing = list.rows.filter((mirror) => mirror.problem);
-    const rows = table(list.rows, "name", [
-      ["Mirror", linked, "name"],
-      ["State", health],
+    const rows = listTable(visit, list, "name", [
+      ["Mirror", linked, "name", "name"],
+      ["State", health, "", "state"],
       ["Source", "source", "name.wide"],
       detail("Topics", "topics", unlessZero),
       detail("Partitions", "partitions", unlessZero),
@@ -39,7 +39,7 @@ export function mirrorsPage(visit) {
       trend((mirror) => lagOf(mirror, list.at_ms)),
     ]);
     const problem = (mirror) => notice(mirror.states.stopped ? "bad" : "warn", linked(mirror), mirror.problem);
-    return [h("div.stack", failing.map(problem)), card("", [rows, pager(visit, list)])];
+    return [h("div.stack", failing.map(problem)), card("", rows)];
   }
   return { draw };
 }
@@ -53,7 +53,7 @@ export function mirrorPage(visit) {
       return card("", empty(text, `logeion mirror delete ${name}`));
     }
     const none = visit.parameters.match ? "No topic has this in its name." : "No copied topic is known.";
-    const partitions = mirror.total ? [partitionTable(mirror), pager(visit, mirror)] : empty(none);
+    const partitions = mirror.total ? partitionTable(visit, mirror) : empty(none);
     const { copying, stopped } = mirror.states;
     return [
       h("div.stack",
@@ -67,18 +67,18 @@ export function mirrorPage(visit) {
         ["Stopped", count(stopped), stopped && "bad"],
         ["Limit", mirror.bytes_per_second ? `${bytes(mirror.bytes_per_second)}/s` : "none"],
       ),
-      chart("Offsets behind the source", [["lag", lagOf(mirror, mirror.at_ms)]]),
+      chart("Offsets behind the source", [["lag", withPast(lagOf(mirror, mirror.at_ms), "mirror", name, "lag")]]),
       card("Partitions", partitions, h("span.muted.name", `From ${mirror.source}`)),
     ];
   }
   return { title: name, filter: "Filter topics", draw };
 }
 
-function partitionTable({ rows }) {
+function partitionTable(visit, mirror) {
   const why = (row) => row.error && h("div.muted", sentence(row.error));
-  return table(rows, named, [
-    ["Partition", (row) => [topicLink(row), why(row)], "name"],
-    ["State", stateOf],
+  return listTable(visit, mirror, named, [
+    ["Partition", (row) => [topicLink(row), why(row)], "name", "topic,partition"],
+    ["State", stateOf, "", "rank"],
     detail("End here", "end", offset),
     detail("At the source", "source_end", offset),
     figure("Lag", "lag", bold),

@@ -3,7 +3,7 @@
 import { getCalmly } from "./api.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
-import { card, detail, empty, figure, link, listing, named, pager, table, topicLink } from "./parts.js";
+import { card, detail, empty, figure, link, listing, named, pager, table, topicLink, wholeTable } from "./parts.js";
 import { settingsTable } from "./settings.js";
 
 const FULL = 0.9;
@@ -18,7 +18,7 @@ export function nodesPage(visit) {
     ]);
     const none = empty("No partition is being moved. To even out the nodes:", "logeion cluster rebalance");
     return [
-      disks && card("Disks", diskTable(disks.rows, may)),
+      disks && card("Disks", diskTable(visit, disks.rows, may)),
       moves && card("Reassignments", moves.total ? [moveTable(moves.rows), pager(visit, moves)] : none),
     ];
   }
@@ -32,13 +32,13 @@ function bar(label, part, whole, tone = "") {
   return h("span.bar", drawn, h("span", `${Math.floor(share * 100)} %`));
 }
 
-function diskTable(rows, may) {
+function diskTable(visit, rows, may) {
   const used = ({ error, total, free }) => (error
     ? h("span.bad", error)
     : bar("Used", total - free, total, 1 - free / total >= FULL ? "bad" : ""));
   const settings = ({ node }) => link("Settings", "node", { node });
-  return table(rows, (row) => `${row.node} ${row.path}`, [
-    ["Node", (row) => h("b", row.node)],
+  return wholeTable(visit, "disks", rows, (row) => `${row.node} ${row.path}`, [
+    ["Node", (row) => h("b", row.node), "", "node"],
     ["Used", used, "name"],
     figure("Free", "free", bytes),
     detail("Size", "total", bytes),

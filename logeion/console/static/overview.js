@@ -1,18 +1,19 @@
 // The first page: what needs attention, traffic, nodes and the latest events.
 
 import { get, getCalmly, keptToken } from "./api.js";
-import { chart, series } from "./charts.js";
+import { chart, series, withPast } from "./charts.js";
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { bytes, count, plural, short } from "./format.js";
 import {
-  badge, card, detail, empty, figure, finding, link, nextCommand, notice, PROBLEMS, stateBadge, table, tiles,
-  topicLink,
+  badge, card, detail, empty, figure, finding, link, nextCommand, notice, PROBLEMS, stateBadge, tiles, topicLink,
+  wholeTable,
 } from "./parts.js";
 
 const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
 const HEALTH = "logeion cluster health";
 const FINDINGS_SHOWN = 8;
+const FINDINGS_MAX = 1_000;
 // The page waits this long for the findings. A silent node delays them by seconds.
 const FINDINGS_MS = 150;
 const MEANINGS = {
@@ -22,6 +23,8 @@ const MEANINGS = {
 };
 
 let lastFindings = {};
+// A question about traffic that the user may not see would be logged as a denial.
+let seesTraffic = false;
 
 /** The findings about groups and queues; the last ones of this login while an answer is late. */
 async function loadFindings() {
@@ -30,12 +33,13 @@ async function loadFindings() {
     .catch(() => ({ rows: [], total: 0, complete: false }))
     .then((answer) => (lastFindings = { token, answer }));
   await Promise.race([asked, new Promise((resolve) => setTimeout(resolve, FINDINGS_MS))]);
-  return lastFindings.token === token ? lastFindings.answer : { rows: [], total: 0, complete: true };
+  return lastFindings.token === token ? lastFindings.answer : { rows: [], total: 0, late: true };
 }
 
 /** Asks for the overview, and feeds the charts of traffic. The header does so on every page. */
 export async function loadOverview() {
   const [cluster, attention] = await Promise.all([get("overview"), loadFindings()]);
+  seesTraffic = cluster.nodes.some((node) => node.records_in !== null);
   for (const counter of ["records_in", "bytes_in", "bytes_out"]) {
     const known = cluster.nodes
       .map((node) => series(`${counter} ${node.node}`).add(cluster.at_ms, node[counter]).rate())
@@ -45,26 +49,38 @@ export async function loadOverview() {
   return { ...cluster, attention };
 }
 
+/** The header's badges. "Healthy" says that all readers are known, and that none has a finding. */
 export function healthBadge(cluster) {
-  if (cluster.healthy) return cluster.attention.total ? badge("Needs attention", "warn") : badge("Healthy", "good");
+  const { rows, total, complete } = cluster.attention;
+  const tone = rows.some(({ level }) => level === "error") ? "bad" : "warn";
+  const findings = total > 0 && link(plural(total, "finding"), "", {}, `badge.${tone}`);
+  if (cluster.healthy) return findings || (complete ? badge("Healthy", "good") : badge("Readers unknown"));
+  return [troubleBadge(cluster), findings];
+}
+
+function troubleBadge(cluster) {
   if (cluster.losses.length) return badge("Data lost", "bad");
   const outage =
     cluster.controller === null || cluster.offline.total || cluster.stalled.total || cluster.under_min_isr.total;
   return outage ? badge("Outage", "bad") : badge("Degraded", "warn");
 }
 
+const counted = (counter) => (seesTraffic ? withPast(series(counter), "cluster", "", counter) : series(counter));
+
 export function recordsChart() {
-  return chart("Records per second", [["produced", series("records_in")]]);
+  return chart("Records per second", [["produced", counted("records_in")]]);
 }
 
-export function overviewPage() {
+export function overviewPage(visit) {
   async function draw() {
-    const [cluster, { events }] = await Promise.all([loadOverview(), get("events", { limit: 60 })]);
+    const all = visit.parameters.findings === "all" && getCalmly("attention", { limit: FINDINGS_MAX });
+    const [cluster, { events }, attention] = await Promise.all([loadOverview(), get("events", { limit: 60 }), all]);
+    cluster.attention = attention || cluster.attention;
     const running = cluster.nodes.filter((node) => node.state === "running").length;
     const lacking = cluster.under_replicated.total;
     const [{ host, port } = {}] = cluster.nodes;
     const command = `echo hello | logeion produce -b ${host}:${port} greetings`;
-    const traffic = [["produced", series("bytes_in")], ["fetched", series("bytes_out")]];
+    const traffic = [["produced", counted("bytes_in")], ["fetched", counted("bytes_out")]];
     return [
       h("div.stack", problems(cluster)),
       tiles(
@@ -76,13 +92,14 @@ export function overviewPage() {
       cluster.topics || cluster.hidden
         ? h("div.pair", recordsChart(), chart("Bytes per second", traffic, bytes))
         : card("", empty("This cluster has no topics yet. Produce a first record:", command)),
-      card("Nodes", nodeTable(cluster)),
+      card("Nodes", nodeTable(visit, cluster)),
       card("Latest events", eventList(events, { most: 6 }), link("All events", "events")),
     ];
   }
   return { draw };
 }
 
+/** Errors come first, then warnings. Within each, nodes come before the readers that depend on them. */
 function problems(cluster) {
   const away = cluster.nodes.filter((node) => node.state !== "running");
   const partitions = Object.entries({ stalled: STALLED, ...PROBLEMS }).map(([name, [text, tone]]) => {
@@ -93,7 +110,9 @@ function problems(cluster) {
     const progress = name === "reassigning" ? link("Show the progress", "nodes") : nextCommand(HEALTH);
     return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more, progress);
   });
-  const { rows, total, complete } = cluster.attention;
+  const { rows, total, complete, late } = cluster.attention;
+  const rest = `And ${plural(total - rows.length, "more finding")}`;
+  const rank = (shown) => ["bad", "warn", "plain"].findIndex((tone) => shown.classList.contains(tone));
   const outage = (text) => notice("bad", text, nextCommand(HEALTH));
   const full = cluster.nodes.filter((node) => node.disk_full);
   return [
@@ -103,26 +122,28 @@ function problems(cluster) {
     full.map((node) => outage(`The disk of node ${node.node} is full. It refuses new records.`)),
     partitions,
     rows.map((row) => finding(row, row.kind === "deleted_jobs" ? "queue" : "group")),
-    total > rows.length && notice("warn", link(`And ${plural(total - rows.length, "more problem")}`, "groups")),
-    !complete && notice("plain", "The state of some groups is unknown: their node is starting or does not answer."),
+    total > rows.length && notice("warn", link(rest, "", { findings: "all" })),
+    !complete && !late &&
+      notice("plain", "The state of some groups is unknown: their node is starting or does not answer."),
     cluster.tiering.map((problem) => notice("warn", problem, nextCommand(HEALTH))),
     cluster.mirror_stops > 0
       ? notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors"))
       : cluster.mirror_problems.map((problem) => notice("warn", problem, link("Mirrors", "mirrors"))),
     cluster.set_aside.map((text) => notice("plain", text)),
     cluster.hidden && notice("plain", "Health and counts cover only the topics that you may describe."),
-  ];
+  ].flat().filter(Boolean).sort((left, right) => rank(left) - rank(right));
 }
 
-function nodeTable(cluster) {
+function nodeTable(visit, cluster) {
+  const rows = cluster.nodes.map((node) => ({ ...node, rate: series(`records_in ${node.node}`).rate() }));
   const role = (node) => node.node === cluster.controller && h("span.muted.wide", " controller");
-  return table(cluster.nodes, "node", [
-    ["Node", (node) => [h("b", node.node), role(node)]],
-    ["State", stateBadge],
+  return wholeTable(visit, "nodes", rows, "node", [
+    ["Node", (node) => [h("b", node.node), role(node)], "", "node"],
+    ["State", stateBadge, "", "state"],
     ["Address", (node) => `${node.host}:${node.port}${node.rack ? ` in ${node.rack}` : ""}`, "wide"],
     figure("Leads", "leads"),
     detail("Replicas", "replicas"),
     detail("Connections", "connections"),
-    ["Records/s", (node) => short(series(`records_in ${node.node}`).rate()), "number"],
+    figure("Records/s", "rate", short),
   ]);
 }

@@ -98,7 +98,7 @@ export function empty(text, command) {
 export async function noneSeen(visit, thing, text, command) {
   const { user } = await getCalmly("access");
   if (user) return empty(`There are no ${thing}s here that you may see.`);
-  return visit.parameters.match ? empty(`No ${thing} has this in its name.`) : empty(text, command);
+  return visit.parameters.match ? empty(`No ${thing} has this name or state.`) : empty(text, command);
 }
 
 /** The notice for a group or queue whose figures are `hidden`. */
@@ -113,13 +113,13 @@ export function tiles(...figures) {
 }
 
 /**
- * A table. Each column is [heading, cell of a row, classes]; a phone hides the columns of the class "wide".
- * A cell or key is a function of the row, or the name of its field.
+ * A table. Each column is [heading, cell of a row, classes, sort]; a phone hides the columns of the class "wide".
+ * A cell or key is a function of the row, or the name of its field. `sort` is as in the node's lists.
  * A click anywhere in a row, also on its button, calls `open`.
  */
-export function table(rows, keyOf, columns, open) {
+export function table(rows, keyOf, columns, open, head = plainHead) {
   const read = (row, how) => (typeof how === "string" ? row[how] : how(row));
-  const heads = columns.map(([heading, , classes = ""]) => h(`th.${classes}`, { scope: "col" }, heading));
+  const heads = columns.map(head);
   const cells = (row) => columns.map(([, cell, classes = ""]) => h(`td.${classes}`, read(row, cell)));
   // A click that ends the selection of some text opens nothing.
   const opener = (row) => ({ target }) => (target.matches("button") || getSelection().isCollapsed) && open(row);
@@ -128,8 +128,38 @@ export function table(rows, keyOf, columns, open) {
   return h("div.scroll", h("table", h("thead", h("tr", heads)), h("tbody", rows.map(line))));
 }
 
+const plainHead = ([heading, , classes = ""]) => h(`th.${classes}`, { scope: "col" }, heading);
+
+/** Headings that sort. The order is in the address, as `parameter`. A column of numbers begins with the largest. */
+const sortingHead = (visit, parameter) => (column) => {
+  const [heading, cell, classes = "", field = typeof cell === "string" && cell] = column;
+  if (!field) return plainHead(column);
+  const now = visit.parameters[parameter] || "rank";
+  const order = { [field]: "ascending", [`-${field}`]: "descending" }[now];
+  const descends = order ? order === "ascending" : classes.includes("number") && field !== "rank";
+  const skip = parameter === "sort" ? "" : visit.parameters.skip;
+  const sort = () => visit.change({ [parameter]: descends ? `-${field}` : field, skip });
+  return h(`th.${classes}`, { scope: "col", "aria-sort": order }, button(heading, sort, "link.sort"));
+};
+
+/** One page of a list that the node sorts, with its pager. */
+export function listTable(visit, list, keyOf, columns) {
+  return [table(list.rows, keyOf, columns, null, sortingHead(visit, "sort")), pager(visit, list)];
+}
+
+/** A table that has all its rows, and sorts them itself. Unknown values come last. */
+export function wholeTable(visit, parameter, rows, keyOf, columns) {
+  const [, reversed, fields] = /^(-?)(.*)/.exec(visit.parameters[parameter] ?? "");
+  const compare = (left, right) => fields.split(",").reduce((decided, field) => {
+    const [a, b] = [left, right].map((row) => field.split(".").reduce((part, name) => part?.[name], row) ?? null);
+    if (decided || a === null || b === null) return decided || (a === null) - (b === null);
+    return (reversed ? -1 : 1) * (typeof a === "string" ? a.localeCompare(b, "en", { numeric: true }) : a - b);
+  }, 0);
+  return table(rows.toSorted(compare), keyOf, columns, null, sortingHead(visit, parameter));
+}
+
 // Columns of numbers. A phone hides a detail.
-const numbers = (classes) => (heading, field, format = count) => [heading, (row) => format(row[field]), classes];
+const numbers = (classes) => (heading, field, format = count) => [heading, (row) => format(row[field]), classes, field];
 export const figure = numbers("number");
 export const detail = numbers("number.wide");
 export const bold = (value) => h("b", count(value));
@@ -141,8 +171,8 @@ export function previewTable(rows, columns) {
 }
 
 /** The parameters that ask for the present page of a list. */
-export function listing({ parameters }) {
-  return { match: parameters.match, skip: parameters.skip, limit: PAGE_ROWS };
+export function listing({ parameters: { match, skip, sort } }) {
+  return { match, states: match && true, skip, sort, limit: PAGE_ROWS };
 }
 
 export function pager(visit, { total }) {

@@ -1,12 +1,12 @@
 // The queues (share groups) by their waiting records, and one queue with its partitions.
 
 import { get } from "./api.js";
-import { chart, series, topChart, trend } from "./charts.js";
+import { chart, series, topChart, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
-  badge, bold, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, named, noneSeen, notice, pager,
-  recordsLink, table, tiles,
+  badge, bold, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen, notice,
+  recordsLink, tiles,
 } from "./parts.js";
 
 // A dead letter is written within moments, unless its topic is missing or refuses it.
@@ -39,9 +39,9 @@ export function queuesPage(visit) {
     const list = await get("queues", listing(visit));
     if (!list.total) return incomplete(list) || card("", await noneSeen(visit, "queue", "There are no queues yet."));
     const waiting = (queue) => noted(queue, "waiting", list.at_ms);
-    const rows = table(list.rows, "name", [
-      ["Queue", linkTo("queue"), "name"],
-      ["State", (queue) => state(queue, list.at_ms)],
+    const rows = listTable(visit, list, "name", [
+      ["Queue", linkTo("queue"), "name", "name"],
+      ["State", (queue) => state(queue, list.at_ms), "", "rank"],
       ["Topics", (queue) => queue.topics.join(", "), "name.wide"],
       detail("Workers", "members"),
       ...COUNTS,
@@ -49,8 +49,8 @@ export function queuesPage(visit) {
     ]);
     return [
       incomplete(list),
-      topChart("Waiting records", list, waiting),
-      card("", [rows, pager(visit, list)]),
+      topChart("Waiting records", list.largest, (queue) => withPast(waiting(queue), "queue", queue.name, "waiting")),
+      card("", rows),
     ];
   }
   return { filter: "Filter queues", draw };
@@ -63,9 +63,10 @@ export function queuePage(visit) {
     const queue = await get("queue", { name, ...listing(visit) });
     const letters = link("Dead letters", "letters", { name }, "button");
     show(tools, queue.may.includes("see_letters") && letters);
-    const lines = ["waiting", "locked", "delayed"].map((field) => [field, noted(queue, field, queue.at_ms)]);
+    const lines = ["waiting", "locked", "delayed"]
+      .map((field) => [field, withPast(noted(queue, field, queue.at_ms), "queue", name, field)]);
     const none = queue.hidden ? "You may see none of its partitions." : "No worker has fetched yet.";
-    const partitions = queue.total ? [partitionTable(queue), pager(visit, queue)] : empty(none);
+    const partitions = queue.total ? partitionTable(visit, queue) : empty(none);
     return [
       incomplete(queue),
       hiddenFigures(queue, "queue"),
@@ -82,9 +83,10 @@ export function queuePage(visit) {
   return { title: name, tools, draw };
 }
 
-function partitionTable({ rows }) {
-  return table(rows.map((row) => ({ ...row, topic: row.name })), named, [
-    ["Partition", (row) => recordsLink(row, row.start), "name"],
+function partitionTable(visit, queue) {
+  const rows = queue.rows.map((row) => ({ ...row, topic: row.name }));
+  return listTable(visit, { ...queue, rows }, named, [
+    ["Partition", (row) => recordsLink(row, row.start), "name", "name,partition"],
     detail("Start offset", "start"),
     ...COUNTS,
   ]);

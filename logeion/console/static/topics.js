@@ -1,12 +1,12 @@
 // The list of topics, and one topic with its partitions.
 
 import { get, getCalmly } from "./api.js";
-import { chart, rates, trend } from "./charts.js";
+import { chart, rates, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { bytes, count, duration, sentence, short } from "./format.js";
 import {
-  badge, button, card, detail, empty, figure, filter, link, linkTo, listing, noneSeen, offered, onDemand, pager,
-  PROBLEMS, rowButton, table, tiles,
+  badge, button, card, detail, empty, figure, filter, link, linkTo, listing, listTable, noneSeen, offered, onDemand,
+  PROBLEMS, rowButton, tiles, wholeTable,
 } from "./parts.js";
 import { settingsTable } from "./settings.js";
 
@@ -27,18 +27,18 @@ export function topicsPage(visit) {
     if (!list.total) {
       return card("", await noneSeen(visit, "topic", "There are no topics yet.", "logeion topic create orders"));
     }
-    const rows = table(list.rows, "name", [
-      ["Topic", linkTo("topic"), "name"],
-      ["State", health],
+    return card("", listTable(visit, list, "name", [
+      ["Topic", linkTo("topic"), "name", "name"],
+      ["State", health, "", "rank"],
       detail("Partitions", "partitions"),
       ["Replicas", "replicas", "number.wide"],
       ["Leaders", (topic) => topic.leaders.map((node) => h("span.chip", node)), "wide"],
       figure("Offsets", "records"),
       detail("Size", "size", bytes),
-      ["Records/s", (topic) => short(written(topic, list.at_ms).last), "number.wide"],
+      ["Records/s", (topic) => short(written(topic, list.at_ms).last ?? topic.written_per_s), "number.wide",
+        "written_per_s"],
       trend((topic) => written(topic, list.at_ms)),
-    ]);
-    return card("", [rows, pager(visit, list)]);
+    ]));
   }
   return { tools: h("div.row", filter(visit, "Filter topics"), actions), draw };
 }
@@ -68,9 +68,9 @@ export function topicPage(visit) {
         [topic.tiered ? "Local size" : "Size of one copy", bytes(topic.size)],
         ...(topic.tiered ? [["Remote size", bytes(topic.remote_size)]] : []),
       ),
-      card("Partitions", [partitionTable(topic), pager(visit, topic)]),
-      chart("Records per second", [["written", written(topic, topic.at_ms)]]),
-      producers && producersCard(producers),
+      card("Partitions", partitionTable(visit, topic)),
+      chart("Records per second", [["written", withPast(written(topic, topic.at_ms), "topic", name, "written")]]),
+      producers && producersCard(visit, producers),
       topic.may.includes("see_settings") && settings && settingsCard(visit, topic, settings),
     ];
   }
@@ -91,10 +91,11 @@ function topicTools(topic) {
   ];
 }
 
-function producersCard({ rows, more, problems, error }) {
+function producersCard(visit, { rows, more, problems, error }) {
   if (error) return card("Producers", empty(sentence(error.message)));
-  const listed = table(rows, (row) => JSON.stringify([row.client_id, row.user, row.host]), [
-    ["Client id", (row) => row.client_id || "–", "name"],
+  const keyOf = (row) => JSON.stringify([row.client_id, row.user, row.host]);
+  const listed = wholeTable(visit, "producers", rows, keyOf, [
+    ["Client id", (row) => row.client_id || "–", "name", "client_id"],
     ["User", "user", "wide"],
     ["Host", "host"],
     figure("Records/s", "records_per_s", short),
@@ -120,14 +121,14 @@ function settingsCard(visit, { name, may }, { rows, destroying, error }) {
   return card("Settings", settingsTable(shown, "topic", may.includes("configure") && change), more);
 }
 
-function partitionTable(topic) {
+function partitionTable(visit, topic) {
   const records = ({ partition }) => (topic.may.includes("read")
     ? link(`Partition ${partition}`, "records", { topic: topic.name, partition })
     : `Partition ${partition}`);
-  return table(topic.rows, "partition", [
-    ["Partition", records],
-    ["State", health],
-    ["Leader", (row) => (row.leader === null ? "none" : `node ${row.leader}`), "leader.wide"],
+  return listTable(visit, topic, "partition", [
+    ["Partition", records, "", "partition"],
+    ["State", health, "", "rank"],
+    ["Leader", (row) => (row.leader === null ? "none" : `node ${row.leader}`), "leader.wide", "leader"],
     ["Replicas", (row) => row.replicas.map((node) => replica(row, node))],
     ["Epoch", "epoch", "epoch.number.wide"],
     detail("First offset", "start"),

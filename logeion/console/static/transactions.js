@@ -3,7 +3,9 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { duration } from "./format.js";
-import { badge, card, detail, figure, listing, named, noneSeen, notice, pager, recordsLink, table } from "./parts.js";
+import {
+  badge, card, detail, figure, listing, listTable, named, noneSeen, notice, recordsLink, wholeTable,
+} from "./parts.js";
 
 export function transactionsPage(visit) {
   async function draw() {
@@ -13,28 +15,29 @@ export function transactionsPage(visit) {
     return [
       hangs && notice("bad", "A transaction hangs. To end it, see", h("code", "logeion transaction abort --help")),
       !list.complete && notice("warn", "The list is not complete: a node does not answer, or there are too many ids."),
-      card("Transactional ids", list.total ? [idTable(list), pager(visit, list)] : await noneSeen(visit, "id", none)),
-      list.partitions.length > 0 && card("Partitions with open transactions", partitionTable(list.partitions)),
+      card("Transactional ids", list.total ? idTable(visit, list) : await noneSeen(visit, "id", none)),
+      list.partitions.length > 0 && card("Partitions with open transactions", partitionTable(visit, list.partitions)),
     ];
   }
   return { filter: "Filter ids", draw };
 }
 
-function idTable({ rows, at_ms }) {
+function idTable(visit, list) {
+  const openFor = (row) => duration(/^(Ongoing|Prepare)/.test(row.state) ? list.at_ms - row.started_ms : null);
   const tones = { CompleteCommit: "good", CompleteAbort: "warn", PrepareAbort: "warn" };
-  return table(rows, "transactional_id", [
+  return listTable(visit, list, "transactional_id", [
     ["Id", "transactional_id", "name"],
-    ["State", (row) => badge(row.state, tones[row.state])],
-    ["Open for", (row) => duration(/^(Ongoing|Prepare)/.test(row.state) ? at_ms - row.started_ms : null), "number"],
+    ["State", (row) => badge(row.state, tones[row.state]), "", "state"],
+    ["Open for", openFor, "number", "rank"],
     detail("Timeout", "timeout_ms", duration),
     ["Producer", "producer_id", "number.wide"],
     ["Epoch", "producer_epoch", "number.wide"],
   ]);
 }
 
-function partitionTable(rows) {
-  return table(rows, named, [
-    ["Partition", (row) => recordsLink(row, row.last_stable), "name"],
+function partitionTable(visit, rows) {
+  return wholeTable(visit, "partitions", rows, named, [
+    ["Partition", (row) => recordsLink(row, row.last_stable), "name", "topic,partition"],
     ["State", (row) => (row.hanging ? badge("hanging", "bad") : badge("open"))],
     figure("Idle for", "idle_ms", duration),
     detail("Last stable offset", "last_stable"),

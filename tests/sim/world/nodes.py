@@ -41,6 +41,9 @@ class _Node(NodeShell):
     async def open_admin_port(self) -> Any:
         return NoPort(f"host-{self.spec.node}:9644")
 
+    def start_chart_history(self) -> None:
+        """Only HTTP reads it."""
+
     def open_cluster_port(self) -> Any:
         self.host.serves_hosts = True
         return NoPort(f"host-{self.spec.node}:9093")
