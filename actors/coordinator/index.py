@@ -183,16 +183,21 @@ class GroupIndex:
         return machine
 
     def fetch_offsets(self, request: FetchOffsets) -> OffsetsFetched:
-        """The committed positions. Only a Coordinator checks the member. Only the wanted records are decoded."""
+        """The committed positions. Only a Coordinator checks the member. Only the wanted records are decoded.
+
+        If a partition has no position, all are decoded: the others say whether the topic has gained it.
+        """
         group = request.group
         found = [self.groups.get(group, {}), self._pending.records_of_group(group)]
         if request.partitions is not None and len(request.partitions) < len(found[0]):
             keys = [
                 key for partition in request.partitions for key in stored_key_variants(OffsetKey(group, *partition))
             ]
-            found = [{key: records[key] for key in keys if key in records} for records in found]
+            wanted = [{key: records[key] for key in keys if key in records} for records in found]
+            if len(wanted[0]) == len(request.partitions):
+                found = [*wanted]
         offsets = self._restore_group_machine(group, found[0].values(), found[1].values()).offsets
-        return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
+        return offsets.answer_fetch(request, stable=request.require_stable)
 
     def run_group_read(self, group: str, read: Callable[[], T]) -> Steps[T]:
         """The result of ``stored_records``, which decodes this group. The index must not change during the steps."""

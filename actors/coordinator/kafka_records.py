@@ -42,6 +42,7 @@ class Part(NamedTuple):
     key: kafka.AnyKey
     value: Any
     extra: bytes = b""
+    first_partitions: int = 0
 
 
 class _MemberExtra(msgspec.Struct, array_like=True):
@@ -74,7 +75,8 @@ def split_into_kafka_records(record: GroupRecord) -> list[Part]:
     match record.key, record.value:
         case OffsetKey() as key, OffsetValue() as saved:
             value = kafka.OffsetCommit(saved.offset, saved.leader_epoch, saved.metadata, saved.commit_time_ms)
-            return [Part(kafka.OfPartition(key.group, key.topic, key.partition), value, bytes.fromhex(saved.topic_id))]
+            place = kafka.OfPartition(key.group, key.topic, key.partition)
+            return [Part(place, value, bytes.fromhex(saved.topic_id), saved.first_partitions)]
         case GroupKey(group), ClassicValue() as classic:
             return [_classic_group_to_kafka(group, classic)]
         case GroupKey(group), ConsumerValue() as consumer:
@@ -98,6 +100,7 @@ def merge_kafka_records(parts: Sequence[Part]) -> Value | None:
             leader_epoch=first.leader_epoch,
             metadata=first.metadata,
             topic_id=parts[0].extra.hex(),
+            first_partitions=parts[0].first_partitions,
         )
     if type(first) is kafka.ShareGroupMetadata:
         return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]))

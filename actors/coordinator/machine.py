@@ -449,7 +449,7 @@ class GroupMachine:
         code = 0
         if request.member_id is not None and request.member_epoch >= 0 and isinstance(self.membership, ConsumerGroup):
             code = self.membership.member_epoch_error_code(request.member_id, request.member_epoch)
-        return m.OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
+        return m.OffsetsFetched(code=code) if code else self.offsets.answer_fetch(request)
 
     def _delete_group(self, step: Step) -> int:
         if not self.exists:

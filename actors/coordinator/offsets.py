@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from logeion.wire import errors
 
-from ..messages import OffsetToCommit
+from ..messages import FetchOffsets, OffsetsFetched, OffsetToCommit
 from ..settings.sections import GroupsSection
 from .records import GroupRecord, OffsetKey, OffsetValue
 from .step import Now
@@ -25,6 +25,8 @@ class Offsets:
         self.committed: dict[tuple[str, int], OffsetValue] = {}
         self.in_doubt: dict[tuple[str, int], OffsetValue] = {}
         """The newest write of each position that is in doubt."""
+        # None after a position has gone, until it is needed again.
+        self._first_partitions: dict[str, int] | None = None
 
     def __bool__(self) -> bool:
         return bool(self.committed or self.in_doubt)
@@ -39,18 +41,36 @@ class Offsets:
         """The topics in which the group has positions."""
         return {value.topic_id for value in self.newest_offsets.values()}
 
+    @property
+    def first_partitions(self) -> dict[str, int]:
+        """By topic id: how many partitions the topic had at the group's first commit in it.
+
+        Each position carries the number on, so it lasts as long as the group has a position in the topic.
+        """
+        if self._first_partitions is None:
+            self._first_partitions = {}
+            for value in (*self.committed.values(), *self.in_doubt.values()):
+                self._note_first_partitions(value)
+        return self._first_partitions
+
+    def _note_first_partitions(self, value: OffsetValue) -> None:
+        if self._first_partitions is not None and value.first_partitions:
+            known = self._first_partitions.get(value.topic_id, value.first_partitions)
+            self._first_partitions[value.topic_id] = min(known, value.first_partitions)
+
     def commit(
         self, offsets: list[OffsetToCommit], now: Now, *, pending: bool = False
     ) -> tuple[list[GroupRecord], list[int]]:
         """The records of all acceptable positions, as one atomic batch, and one error code for each position."""
         records = []
         codes = []
+        first = self.first_partitions
         for wanted in offsets:
             if len(wanted.metadata.encode()) > self.settings.offset_metadata_max_bytes:
                 codes.append(errors.OffsetMetadataTooLargeError.code)
                 continue
             codes.append(0)
-            value = _to_offset_value(wanted, now.wall_ms)
+            value = _to_offset_value(wanted, now.wall_ms, first.get(wanted.topic_id, wanted.topic_partitions))
             records.append(GroupRecord(OffsetKey(self.group, wanted.topic, wanted.partition), value))
         for record in records:
             self.apply_record(record, pending=pending)
@@ -64,8 +84,10 @@ class Offsets:
         if record.value is None:
             self.committed.pop(place, None)
             self.in_doubt.pop(place, None)
+            self._first_partitions = None
         else:
             assert isinstance(record.value, OffsetValue)
+            self._note_first_partitions(record.value)
             (self.in_doubt if pending or place in self.in_doubt else self.committed)[place] = record.value
 
     def is_any_in_doubt(self, partitions: list[tuple[str, int]] | None) -> bool:
@@ -83,8 +105,9 @@ class Offsets:
             written = self.in_doubt.pop(place)
             if result == OffsetToCommit(topic=result.topic, partition=result.partition, offset=-1):
                 self.committed.pop(place, None)
+                self._first_partitions = None
             else:
-                self.committed[place] = _to_offset_value(result, written.commit_time_ms)
+                self.committed[place] = _to_offset_value(result, written.commit_time_ms, written.first_partitions)
 
     def fetch(self, partitions: list[tuple[str, int]] | None, *, stable: bool = False) -> list[OffsetToCommit]:
         """The committed positions, with offset -1 where there is none; all of them if ``partitions`` is None.
@@ -112,6 +135,12 @@ class Offsets:
                     )
                 )
         return found
+
+    def answer_fetch(self, request: FetchOffsets, *, stable: bool = False) -> OffsetsFetched:
+        """The result of ``fetch``. If it may lack a partition that a topic has gained, also ``first_partitions``."""
+        offsets = self.fetch(request.partitions, stable=stable)
+        complete = request.partitions is not None and all(offset.offset >= 0 for offset in offsets)
+        return OffsetsFetched(offsets=offsets, first_partitions={} if complete else dict(self.first_partitions))
 
     def delete_with_tombstones(self, partitions: Iterable[tuple[str, int]]) -> list[GroupRecord]:
         """Tombstones for those of ``partitions`` that have a position."""
@@ -147,11 +176,12 @@ class Offsets:
         return gone
 
 
-def _to_offset_value(position: OffsetToCommit, commit_time_ms: int) -> OffsetValue:
+def _to_offset_value(position: OffsetToCommit, commit_time_ms: int, first_partitions: int) -> OffsetValue:
     return OffsetValue(
         offset=position.offset,
         commit_time_ms=commit_time_ms,
         leader_epoch=position.leader_epoch,
         metadata=position.metadata,
         topic_id=position.topic_id,
+        first_partitions=first_partitions,
     )

@@ -53,6 +53,8 @@ class OffsetValue(msgspec.Struct, frozen=True, kw_only=True, tag="o", omit_defau
     leader_epoch: int = -1
     metadata: str = ""
     topic_id: str = ""
+    first_partitions: int = 0
+    """How many partitions the topic had at the group's first commit in it; 0 if an older release has written this."""
 
 
 class SavedMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

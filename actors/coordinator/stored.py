@@ -21,6 +21,8 @@ from .records import GroupRecord, Key, OffsetKey, decode, encode
 
 # The record header for what Kafka's schemas have no field for.
 HEADER = "logeion"
+# ``first_partitions`` of a committed offset. 0.4.0 takes all of ``HEADER`` for the topic's id, and skips this header.
+PARTITIONS_HEADER = "first"
 
 # A group of more records than this is decoded in a thread.
 LARGE_GROUP = 200
@@ -35,15 +37,21 @@ class Stored(msgspec.Struct, frozen=True, array_like=True, gc=False):
     key: bytes
     value: bytes | None
     extra: bytes = b""
+    first_partitions: int = 0
 
     @classmethod
     def from_record(cls, record: Record) -> Stored:
         """A record that was read from a batch."""
-        return cls(record.key or b"", record.value, dict(record.headers).get(HEADER) or b"")
+        headers = dict(record.headers)
+        first_partitions = int.from_bytes((headers.get(PARTITIONS_HEADER) or b"")[:4])
+        return cls(record.key or b"", record.value, headers.get(HEADER) or b"", first_partitions)
 
     def to_record(self, offset: int = 0, timestamp: int = -1) -> Record:
         """The record for a batch."""
-        return Record(offset, timestamp, self.key, self.value, [(HEADER, self.extra)] if self.extra else [])
+        headers: list[tuple[str, bytes | None]] = [(HEADER, self.extra)] if self.extra else []
+        if self.first_partitions:
+            headers.append((PARTITIONS_HEADER, self.first_partitions.to_bytes(4).lstrip(b"\0")))
+        return Record(offset, timestamp, self.key, self.value, headers)
 
     @property
     def size(self) -> int:
@@ -95,7 +103,7 @@ def assemble_group_records(records: Iterable[Stored]) -> list[GroupRecord]:
         else:
             kind, key = kafka.decode_key(stored.key)
             parts.setdefault(owning_record_key(kind, key), []).append(
-                Part(key, kafka.decode_value(kind, stored.value), stored.extra)
+                Part(key, kafka.decode_value(kind, stored.value), stored.extra, stored.first_partitions)
             )
     joined = [GroupRecord(key, merge_kafka_records(some)) for key, some in parts.items() if key not in whole]
     return [*(record for record in joined if record.value is not None), *whole.values()]
@@ -133,7 +141,7 @@ class GroupStore:
         if self.kafka_format:
             try:
                 return [
-                    Stored(*kafka.encode_record(part.key, part.value), part.extra)
+                    Stored(*kafka.encode_record(part.key, part.value), part.extra, part.first_partitions)
                     for part in split_into_kafka_records(record)
                 ]
             except EncodeError:

@@ -150,6 +150,8 @@ class OffsetToCommit(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     topic_id: str = ""
     code: int = 0
     """Only in the answer to a fetch: why this partition has no offset."""
+    topic_partitions: int = 0
+    """Only in a commit: how many partitions the topic has."""
 
 
 class InTransaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -200,6 +202,8 @@ class OffsetsFetched(Message, frozen=True, kw_only=True):
 
     code: int = 0
     offsets: list[OffsetToCommit] = []
+    first_partitions: dict[str, int] = {}
+    """By topic id: how many partitions the topic had at the group's first commit in it."""
 
 
 class DescribeGroup(Message, frozen=True, kw_only=True):

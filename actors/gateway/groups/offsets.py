@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -10,7 +11,7 @@ from logeion.wire import apis, errors
 from logeion.wire.copies import CLIENT_ID, MARK, RESTORE
 
 from ... import messages as m
-from ...metadata.image import Topic
+from ...metadata.image import MetadataImage, Topic
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
 from ..core.requests import Deadline, map_deduplicated, max_items_per_request
@@ -101,6 +102,7 @@ class ValidOffsets:
                         leader_epoch=epoch,
                         metadata=metadata,
                         topic_id=topic.topic_id,
+                        topic_partitions=len(topic.partitions),
                     )
                 )
 
@@ -238,9 +240,44 @@ async def _request_offsets_by_topic(
         answer = await groups.fetch_committed_offsets(piece, deadline)
         if answer.code:
             raise errors.for_code(answer.code)(f"the offsets of {message.group}")
-        async for offset in iter_yielding(answer.offsets):
-            found.setdefault(offset.topic, []).append(offset)
+        offsets = answer.offsets
+        if topics is None:
+            offsets = await _add_gained_partitions(cluster.image, answer)
+        elif answer.first_partitions and any(_is_beyond_topic(cluster.image, offset) for offset in offsets):
+            # Another gateway may have told the client of the partition before this one has learnt of it.
+            await cluster.confirmation.catch_up_metadata()
+        async for offset in iter_yielding(offsets):
+            gained = _lacks_offset_in_gained_partition(cluster.image, answer.first_partitions, offset)
+            found.setdefault(offset.topic, []).append(replace(offset, offset=0) if gained else offset)
     return found
+
+
+def _is_beyond_topic(image: MetadataImage, offset: m.OffsetToCommit) -> bool:
+    topic = image.topic(offset.topic)
+    return topic is not None and offset.partition >= len(topic.partitions)
+
+
+def _lacks_offset_in_gained_partition(image: MetadataImage, first: dict[str, int], offset: m.OffsetToCommit) -> bool:
+    """Whether the group has no offset in this partition, which the topic has gained since the group's first commit.
+
+    Such a partition begins at offset 0. With "no offset", most clients would skip its records so far.
+    """
+    topic = None if offset.code or offset.offset >= 0 else image.topic(offset.topic)
+    return topic is not None and first.get(topic.topic_id, math.inf) <= offset.partition < len(topic.partitions)
+
+
+async def _add_gained_partitions(image: MetadataImage, answer: m.OffsetsFetched) -> list[m.OffsetToCommit]:
+    """All offsets of a group, and rows without an offset for the partitions that its topics have gained."""
+    gained = {
+        (topic.name, number)
+        async for topic_id, count in iter_yielding(answer.first_partitions.items())
+        if (topic := image.topic_by_id(topic_id)) is not None
+        async for number in iter_yielding(range(count, len(topic.partitions)))
+    }
+    async for offset in iter_yielding(answer.offsets if gained else ()):
+        gained.discard((offset.topic, offset.partition))
+    rows = [m.OffsetToCommit(topic=name, partition=at, offset=-1) async for name, at in iter_yielding(sorted(gained))]
+    return answer.offsets + rows
 
 
 async def _fetch_group_offsets(

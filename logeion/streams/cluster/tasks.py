@@ -127,6 +127,8 @@ class OwnedTask:
         processor, where = self._processor, f"{tp.topic}[{tp.partition}]"
         reset = f"logeion group reset {processor.name} -t {tp.topic}:{tp.partition}"
         offset, of_group = checkpoint.offsets.get(tp.topic), self._group_offsets.get(tp)
+        if offset is None and of_group is not None and of_group.offset == 0:
+            return span.start  # the broker gives 0 for a partition that the topic has gained, whatever its start
         topic_id = checkpoint.topic_ids.get(tp.topic, "")
         # A mirror's copy has another id, but the same offsets.
         is_same = topic_id == span.topic_id or (bool(topic_id) and topic_id == self._source_id(tp.topic))

@@ -10,8 +10,14 @@ from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
 from logeion.actors.coordinator.step import Now
-from logeion.actors.coordinator.stored import Stored, assemble_group_records, pack_stored_records, unpack_stored_records
-from logeion.actors.messages import GroupEntry, GroupPositions, ListPositions
+from logeion.actors.coordinator.stored import (
+    GroupStore,
+    Stored,
+    assemble_group_records,
+    pack_stored_records,
+    unpack_stored_records,
+)
+from logeion.actors.messages import FetchOffsets, GroupEntry, GroupPositions, ListPositions, OffsetToCommit
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
@@ -119,3 +125,23 @@ def test_ten_thousand_groups_are_indexed_and_listed() -> None:
         index.apply_record(Stored(key, value))
     assert len(list_all(index)) == 10_000
     assert not finish(index.find_groups_due_upkeep(index.groups, {TOPIC_ID}, NOW))
+
+
+@pytest.mark.parametrize("kafka_format", [False, True])
+@pytest.mark.parametrize("pending", [False, True])
+def test_later_commits_keep_the_topics_size_at_the_first_commit(kafka_format: bool, pending: bool) -> None:
+    index, store = indexed(), GroupStore()
+    store.kafka_format = kafka_format
+    for size in (2, 5):
+        # Each commit goes to a new Coordinator.
+        offsets = [
+            OffsetToCommit(topic="t", partition=n, offset=7, topic_id=TOPIC_ID, topic_partitions=size) for n in (0, 1)
+        ]
+        records, _ = index.read_only_machine("g").offsets.commit(offsets, NOW, pending=pending)
+        for stored in (stored for record in records for stored in store.encode_changes(record)):
+            index.apply_record(Stored.from_record(stored.to_record()), 9 if pending else None)
+            # This is all that 0.4.0 reads of the headers.
+            assert stored.extra.hex() == (TOPIC_ID if kafka_format else "")
+        index.end_transaction(9, commit=True)
+    for partitions in (None, [("t", 3)]):
+        assert index.fetch_offsets(FetchOffsets(group="g", partitions=partitions)).first_partitions == {TOPIC_ID: 2}
