@@ -35,8 +35,6 @@ def record_rebalance_cause(
     """Add the cause to the step. ``topics`` are the member's, or None if they are unknown."""
     if len(step.causes) >= CAUSES_MAX:
         return
-    if topics is not None and (len(topics) > TOPICS_MAX or any(len(name) > _TOPIC_NAME_MAX for name in topics)):
-        topics = None
     step.causes.append(
         RebalanceCaused(
             group=group,
@@ -47,6 +45,13 @@ def record_rebalance_cause(
             host=member.client_host.removeprefix("/"),
             timeout_ms=session_timeout_ms if cause == "expired" else member.rebalance_timeout_ms,
             reason=reason,
-            topics=None if topics is None else sorted(topics),
+            topics=limit_topics(topics),
         )
     )
+
+
+def limit_topics(topics: Collection[str] | None) -> list[str] | None:
+    """The topics for an event; None if they are unknown, too many or too long."""
+    if topics is None or len(topics) > TOPICS_MAX or any(len(name) > _TOPIC_NAME_MAX for name in topics):
+        return None
+    return sorted(topics)

@@ -81,6 +81,8 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     """The member's epoch in the consumer group that this group was before (``SavedMember``). It is as good as the
     generation until the next generation begins, because no other member has got this member's partitions.
     Invariant: behind < generation; -1 if there is no such epoch."""
+    replaced: tuple[str, str] = ("", "")
+    """The client id and host that had this static member's place before. They are not in the log."""
 
     @property
     def has_parked_request(self) -> bool:
@@ -194,7 +196,7 @@ class ClassicGroup:
         member.refuse_parked_requests(FENCED_INSTANCE, step)
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
         unchanged = brought is not None and self._same_subscription(member.protocol_metadata(self.protocol), brought)
-        member.member_id = fresh_id
+        member.member_id, member.replaced = fresh_id, (member.client_id, member.client_host)
         self.members[fresh_id] = member
         self.static[request.instance_id] = fresh_id
         if old_id in self.unsynced:

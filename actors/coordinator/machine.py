@@ -36,6 +36,7 @@ from .records import (
     ShareMemberValue,
     ShareValue,
 )
+from .refusals import REFUSALS, describe_refusal
 from .share import SHARE, ShareGroup, validate_heartbeat_request
 from .step import Known, Now, PendingRecords, Step, Token
 
@@ -123,6 +124,10 @@ class GroupMachine:
         step = Step()
         if (answer := self._dispatch_request(token, request, now, fresh_id, step)) is not None:
             step.queue_reply(token, answer)
+        for asker, reply in step.replies:
+            code = getattr(reply, "code", 0) if asker == token else 0
+            if code in REFUSALS and (refusal := describe_refusal(self.group, self.membership, request, code)):
+                step.causes.append(refusal)
         self._downgrade_if_only_classic(now, step)
         return step
 

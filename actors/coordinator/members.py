@@ -85,7 +85,8 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
 
     def describe(self, target: Partitions, names: Mapping[str, str]) -> DescribedMember:
         """The member's description for administrators; ``names`` has the topics' names by their ids."""
-        owned, wanted = group_by_topic(self.owned, names), group_by_topic(target, names)
+        # Nobody else can read a partition that the member has not released yet.
+        owned, wanted = group_by_topic(self.owned | self.revoking, names), group_by_topic(target, names)
         return convert_struct(
             self, DescribedMember, member_epoch=self.epoch, owned=owned, target=wanted, classic=self.is_classic
         )

@@ -27,7 +27,9 @@ KAFKA_FORMAT = "kafka-format"
 # The most characters that an event keeps of a client's id or reason. Java's client cuts its reasons there, too.
 TEXT_MAX = 255
 
-Cause = Literal["joined", "left", "expired", "late", "resubscribed", "rejoined", "abandoned", "topics"]
+Cause = Literal[
+    "joined", "left", "expired", "late", "resubscribed", "rejoined", "abandoned", "topics", "fenced", "refused"
+]
 
 # Gateway and Coordinator
 
@@ -414,6 +416,8 @@ class RebalanceCaused(Message, frozen=True, kw_only=True):
     """Coordinator to Node: this ends the group's ``generation``, or group epoch. A rebalance may have several causes.
 
     ``reason`` has the client's own words (KIP-800). ``topics`` are the member's; None if they are many or unknown.
+
+    With the causes ``fenced`` and ``refused`` the group has refused the client, and goes on. ``detail`` says why.
     """
 
     group: str
@@ -425,6 +429,7 @@ class RebalanceCaused(Message, frozen=True, kw_only=True):
     timeout_ms: int = 0
     reason: str = ""
     topics: list[str] | None = []
+    detail: str = ""
 
 
 # Node, Gateways and group indexes, about which Coordinators and indexes run

@@ -9,6 +9,7 @@ nothing writes the id's state again. ``_needs_fencing_check`` has the exceptions
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Hashable
 from itertools import islice
 from typing import NamedTuple
@@ -128,7 +129,9 @@ class TransactionMachine:
         self, token: Hashable, request: m.ListTransactions, refusal: m.Refused | None = None
     ) -> list[Effect]:
         """Answer with one id, or with a page of all ids. A ``refusal`` replaces an answer that would have to wait."""
-        if request.only is None:
+        if request.ongoing:
+            names = heapq.nsmallest(PAGE, (name for _, name in self._timeouts if name > request.after))
+        elif request.only is None:
             names = list(islice(self._sorted.irange(request.after, inclusive=(False, True)), PAGE))
         else:
             names = [request.only] if request.only in self.transactions else []

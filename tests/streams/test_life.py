@@ -265,7 +265,10 @@ def test_a_processor_without_state_follows_inputs_that_grow(scene: Scene, monkey
 
     scene.send(first, "a")
     scene.start(processor, instance_id="kept", until="end").ended.result(WAIT_S)
-    grow(first, 2, "b")
+    grow(first, 2, "trimmed")
+    scene.admin.delete_records(first.name, 1, 1)
+    with scene.client.producer() as producer:
+        producer.send(first, "", "b", partition=1)
     grow(second, 2, "c")
     process = scene.start(processor, instance_id="kept")
     scene.read(sink, 3)

@@ -6,8 +6,10 @@ Every node sees the changes of the metadata log. Only an actor's own node sees t
 from __future__ import annotations
 
 import bisect
+import heapq
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import get_args
 
 import msgspec
@@ -22,10 +24,13 @@ from ...metadata import safety
 from ...metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
 from ...runtime.output.recent import Recent
+from .group_events import GroupEvents
 from .rebalances import REBALANCE, LineLimit, format_rebalance, rebalance_fields
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
 KEPT = 500
+# Of a kind about groups, that many are kept for each group. These are the bytes for all groups.
+REBALANCE_BYTES, GROUP_BYTES = 2_000_000, 300_000
 # The kinds that tell who has done what in the console.
 ACTS = "console."
 # The most characters of such an event.
@@ -53,6 +58,7 @@ class Chronicle:
     def __init__(self, node: int, now_ms: Callable[[], int], write: Callable[[Event], None]) -> None:
         self._node, self._now_ms, self._write = node, now_ms, write
         self._kept: dict[str, Recent[tuple[int, Event]]] = defaultdict(lambda: Recent(KEPT, _PACKS))
+        self._of_groups: dict[str, GroupEvents] = {}
         self._number = 0
         self._expiry_minute = self._expiries_in_minute = 0
         # The groups whose expiry has just been noted. Their end needs no further line.
@@ -73,22 +79,31 @@ class Chronicle:
     def list_events(self, asked: m.ListEvents, *, own: bool = False) -> list[Event]:
         """The newest matching events, oldest first; with ``own`` only those that other nodes do not know."""
         levels = _LEVELS[_LEVELS.index(asked.level) :]
-        found = sorted(
-            (number, event)
+        kinds: list[Iterable[tuple[int, Event]]] = [
+            reversed(kept.items_since(asked.since_ms))
             for kind, kept in self._kept.items()
             if (not own or kind.startswith(OWN)) and (asked.acts or not kind.startswith(ACTS))
+        ]
+        kinds += (
+            kept.newest_first(asked.since_ms, asked.group, asked.match)
+            for kind, kept in self._of_groups.items()
             if asked.rebalances or kind != REBALANCE
-            for number, event in kept.items_since(asked.since_ms)
-            if event.level in levels and matches_query(event, asked)
         )
-        return [event for _, event in found[-asked.limit :]]
+        newest = (event for _, event in heapq.merge(*kinds, reverse=True))
+        wanted = (event for event in newest if event.level in levels and matches_query(event, asked))
+        return list(islice(wanted, asked.limit or None))[::-1]
 
     def _add_event(
         self, level: Level, kind: str, text: str, logged: bool = True, /, **fields: int | str | list[int]
     ) -> Event:
         event = Event(self._now_ms(), self._node, level, kind, text, fields)
         self._number += 1
-        self._kept[kind].add(event.at_ms, (self._number, event))
+        if kind.startswith("group."):
+            if kind not in self._of_groups:
+                self._of_groups[kind] = GroupEvents(KEPT, REBALANCE_BYTES if kind == REBALANCE else GROUP_BYTES)
+            self._of_groups[kind].add(self._number, event)
+        else:
+            self._kept[kind].add(event.at_ms, (self._number, event))
         self.counts[kind] += 1
         if logged:
             self._write(event)
@@ -269,8 +284,8 @@ class Chronicle:
         self._add_event(level, ACTS + kind, f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
 
     def record_rebalance(self, caused: m.RebalanceCaused) -> None:
-        """A group rebalances. That is a warning if the coordinator had to remove a member."""
-        level: Level = "warning" if caused.cause in ("expired", "late") else "info"
+        """A group rebalances. That is a warning if the coordinator had to remove a member, or has refused one."""
+        level: Level = "warning" if caused.cause in ("expired", "late", "fenced", "refused") else "info"
         event = self._add_event(level, REBALANCE, format_rebalance(caused), False, **rebalance_fields(caused))
         if line := self._rebalance_lines.rate_limit_event(event):
             self._write(line)

@@ -69,28 +69,31 @@ class LagDetails:
 
     async def _list_transactions(self) -> tuple[list[m.TransactionEntry], bool]:
         """The transactional ids with the oldest open transaction first, and whether these are all."""
-        topic, entries = self._peers.image().topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
-        partitions = topic.partitions.values() if topic else ()
-        whole = await asyncio.gather(
-            *(self._collect_coordinator_transactions(partition, entries) for partition in partitions)
+        # The open ones have a list of their own, so that no number of finished ids hides them.
+        (ongoing, _), (entries, whole) = await asyncio.gather(
+            self._collect_transactions(ongoing=True), self._collect_transactions(ongoing=False)
         )
-        return sorted(entries, key=_start_time_key), all(whole)
+        by_id = {entry.transactional_id: entry for entry in (*entries, *ongoing)}
+        return sorted(by_id.values(), key=_start_time_key), whole
 
-    async def _collect_coordinator_transactions(
-        self, state: PartitionChanged, entries: list[m.TransactionEntry]
-    ) -> bool:
-        """Add the ids of one TransactionCoordinator; returns whether these are all."""
-        name, after = transactions_socket_name(state.topic_id, state.partition), ""
-        while len(entries) < IDS_MAX:
-            question = m.ListTransactions(after=after)
-            page = await self._peers.try_request(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
-            if page is None:
-                return False
-            entries += page.entries
-            if not page.more:
-                return True
-            after = page.entries[-1].transactional_id
-        return False
+    async def _collect_transactions(self, *, ongoing: bool) -> tuple[list[m.TransactionEntry], bool]:
+        """The ids of all TransactionCoordinators, and whether these are all."""
+        topic, entries = self._peers.image().topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
+
+        async def add_pages(state: PartitionChanged) -> bool:
+            name, after = transactions_socket_name(state.topic_id, state.partition), ""
+            while len(entries) < IDS_MAX:
+                question = m.ListTransactions(after=after, ongoing=ongoing)
+                page = await self._peers.try_request(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
+                if page is None:
+                    return False
+                entries.extend(page.entries)
+                if not page.more:
+                    return True
+                after = page.entries[-1].transactional_id
+            return False
+
+        return entries, all(await asyncio.gather(*map(add_pages, topic.partitions.values() if topic else ())))
 
 
 def _start_time_key(entry: m.TransactionEntry) -> tuple[int, str]:

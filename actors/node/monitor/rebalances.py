@@ -33,9 +33,12 @@ _LEFT_SILENTLY = "{client} has left: it was closed, or has not polled for {timeo
 
 def format_rebalance(caused: m.RebalanceCaused) -> str:
     """The event's text. What the client has chosen is quoted, so it cannot forge a line or steer a terminal."""
-    text = _LEFT_SILENTLY if caused.cause == "left" and not caused.reason else _TEXTS[caused.cause]
-    text = text.format(client=f"client {caused.client_id!r} at {caused.host}", timeout_ms=caused.timeout_ms)
     group = caused.group if caused.group.isprintable() else repr(caused.group)
+    client = f"client {caused.client_id!r} at {caused.host}" if caused.host or not caused.detail else "a member"
+    if caused.detail:
+        return f"group {group} refuses {client}: {caused.detail}"
+    text = _LEFT_SILENTLY if caused.cause == "left" and not caused.reason else _TEXTS[caused.cause]
+    text = text.format(client=client, timeout_ms=caused.timeout_ms)
     return f"group {group} rebalances: {text}{_format_reason(caused.reason)}"
 
 

@@ -11,7 +11,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.node.monitor.events_api import list_events
-from logeion.actors.node.monitor.rebalances import LINES, PERIOD_MS
+from logeion.actors.node.monitor.rebalances import LINES, PERIOD_MS, format_rebalance
 from logeion.actors.runtime.cluster.permissions import EVERYTHING
 from logeion.console.shapes import Event
 
@@ -113,3 +113,60 @@ def test_a_restricted_user_learns_no_topic_from_a_rebalance() -> None:
     assert "wages" not in repr(event)
     assert asyncio.run(list_events(monitor, rights, m.ListEvents(match="wages"))) == ([], [])
     assert len((asyncio.run(list_events(monitor, EVERYTHING, m.ListEvents(match="wages"))))[0]) == 3
+
+
+def format_refusals(group: Driver) -> list[str]:
+    return [format_rebalance(caused) for caused in group.causes if caused.detail]
+
+
+def test_two_clients_with_one_instance_id_are_both_named_with_either_protocol() -> None:
+    classic, modern = Driver(), Driver()
+    (old,) = classic.stable("a", client_id="a", instance_id="pod")
+    classic.join(client_id="b", instance_id="pod")
+    assert not format_refusals(classic)
+    classic.send(m.HeartbeatGroup(group="g", member_id=old, generation=1, instance_id="pod"))
+    for client in "ba":
+        modern.ask(beat(client, 0, client_id=client, client_host="/127.0.0.1", instance_id="pod"))
+    text = "group g refuses client 'a' at 127.0.0.1: client 'b' at 127.0.0.1 has the same group.instance.id, 'pod'"
+    assert format_refusals(classic) == format_refusals(modern) == [text]
+
+
+def test_a_join_that_is_refused_for_its_assignor_names_both_sides() -> None:
+    group = Driver()
+    group.stable("a")
+    group.join(client_id="odd", protocols=[m.GroupProtocol(name="sticky\n", metadata=subscription("t"))])
+    group.join(protocol_type="connect")
+    group.ask(beat("new", 0, assignor="mine"))
+    assert [text.partition(": ")[2] for text in format_refusals(group)] == [
+        "it offers the assignors 'sticky\\n', and the members share 'range'",
+        "its protocol type is 'connect', and the group's is 'consumer'",
+        "it asks for the assignor 'mine', and the node has 'range, uniform'",
+    ]
+    assert (group.causes[1].client_id, group.causes[1].topics) == ("odd", ["t"])
+
+
+def test_a_member_is_described_with_the_partitions_that_it_has_not_released() -> None:
+    group = Driver()
+    group.ask(beat("a", 0))
+    group.ask(beat("b", 0))
+    assert len(group.ask(beat("a", 1, [0, 1, 2, 3])).assignment[0].partitions) == 2
+    owned = [[topic.partitions for topic in member.owned] for member in group.machine.describe().members]
+    assert owned == [[[0, 1, 2, 3]], []]
+
+
+@pytest.mark.parametrize(("others", "events"), [(1, 2_000), (1_500, 2), (12, 500)])
+def test_the_rebalances_of_other_groups_push_out_none_of_a_services(others: int, events: int) -> None:
+    chronicle = Chronicle(1, lambda: 0, lambda event: None)
+    for name, count in [("billing", 20), *((f"report-{number}", events) for number in range(others))]:
+        for generation in range(count):
+            caused = m.RebalanceCaused(group=name, generation=generation, cause="left", member_id="m" * 50, host="h")
+            chronicle.record_rebalance(caused)
+    kept = chronicle.list_events(m.ListEvents(group="billing", rebalances=True))
+    assert [event.fields["generation"] for event in kept] == list(range(20))
+
+
+def test_the_events_of_groups_with_long_names_stay_within_their_bytes() -> None:
+    chronicle = Chronicle(1, lambda: 0, lambda event: None)
+    for number in range(50):
+        chronicle.on_group_changed(m.GroupChanged(group=f"{number:30000}", state="Empty"))
+    assert [int(event.fields["group"]) for event in chronicle.list_events(m.ListEvents())] == [47, 48, 49]
