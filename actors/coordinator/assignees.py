@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from logeion.console.progress import Member
+from logeion.progress.facts import Member
 
-from ..messages import Assignee
+from ..messages import Assignee, DescribedMember
 from ..rules.consumer_protocol import decode_assigned_topics
-from .records import ClassicValue, MemberValue, SavedMember
+from .records import ClassicValue, MemberValue, SavedMember, ShareMemberValue
 
 # Clients choose their ids. A member id differs from others at its end.
 TEXT_MAX = 200
@@ -17,7 +17,12 @@ def list_classic_assignees(head: ClassicValue) -> list[Assignee]:
     if not head.assigned or head.protocol_type != "consumer":
         return []
     return [
-        Assignee(_make_member(saved.member_id, saved), decode_assigned_topics(saved.assignment), by_name=True)
+        Assignee(
+            _make_member(saved.member_id, saved),
+            decode_assigned_topics(saved.assignment),
+            True,
+            saved.rebalance_timeout_ms,
+        )
         for saved in head.members
     ]
 
@@ -27,8 +32,22 @@ def make_assignee(member_id: str, saved: MemberValue) -> Assignee:
     topics: dict[str, list[int]] = {}
     for topic in (*saved.owned, *saved.revoking):
         topics.setdefault(topic.topic_id, []).extend(topic.partitions)
-    return Assignee(_make_member(member_id, saved), topics)
+    return Assignee(_make_member(member_id, saved), topics, poll_ms=saved.rebalance_timeout_ms)
 
 
-def _make_member(member_id: str, saved: SavedMember | MemberValue) -> Member:
+def list_worker_assignees(workers: dict[str, ShareMemberValue]) -> list[Assignee]:
+    """One worker for each topic of a queue. It stands for all, because any of them gets any job."""
+    chosen = {topic: name for name in sorted(workers) for topic in workers[name].subscribed_topics}
+    return [
+        Assignee(_make_member(name, workers[name]), {topic: []}, by_name=True, is_worker=True)
+        for topic, name in chosen.items()
+    ]
+
+
+def list_awaited_members(members: list[DescribedMember]) -> list[Member]:
+    """The members that a rebalance waits for."""
+    return [_make_member(member.member_id, member) for member in members if member.awaited]
+
+
+def _make_member(member_id: str, saved: SavedMember | MemberValue | ShareMemberValue | DescribedMember) -> Member:
     return Member(member_id[-TEXT_MAX:], saved.client_id[:TEXT_MAX], saved.client_host.lstrip("/"))

@@ -608,6 +608,7 @@ class ClassicGroup:
 
     def describe(self) -> m.GroupDescribed:
         settled = self.state is State.STABLE
+        assigner = self.leader if self.state is State.COMPLETING else None
         return m.GroupDescribed(
             group=self.group,
             group_type="classic",
@@ -620,6 +621,7 @@ class ClassicGroup:
                     m.DescribedMember,
                     metadata=member.protocol_metadata(self.protocol) if settled else b"",
                     assignment=member.assignment if settled else b"",
+                    awaited=member.joining is None if self.state is State.PREPARING else member.member_id == assigner,
                 )
                 for member in self.members.values()
             ],

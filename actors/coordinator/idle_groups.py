@@ -23,6 +23,7 @@ from .kafka_schemas import plain_commit_time
 from .machine import GroupMachine
 from .share import SHARE
 from .stored import Stored, assemble_group_records, is_msgpack
+from .tenure import EPOCH_AFTER_ONE_RUN
 
 IDLE_MS = 7 * 24 * 3600 * 1000
 IDLE_MAX = 50_000
@@ -37,8 +38,6 @@ LISTED_IDLE, LISTED_RECENT = 100, 20_000
 
 # How often a group has run. A group that commits without members does not show that.
 ONCE, UNKNOWN, REPEATEDLY = range(3)
-# A join and a leave each raise the generation or epoch, and kafka-python joins twice. Two runs reach at least 4.
-_EPOCH_AFTER_ONE_RUN = 3
 
 
 class Traits(msgspec.Struct, frozen=True, gc=False):
@@ -91,7 +90,7 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
     group, entry, runs, left_ms = machine.membership, machine.to_list_groups_entry(), UNKNOWN, 0
     if isinstance(group, (ClassicGroup, ConsumerGroup)):
         epoch = group.generation if isinstance(group, ClassicGroup) else group.group_epoch
-        runs, left_ms = ONCE if epoch <= _EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
+        runs, left_ms = ONCE if epoch <= EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
         if runs == ONCE and machine.has_no_members and max(times, default=0) > left_ms:
             runs = UNKNOWN  # it has committed after its only run with members
     traits = _shared_traits(

@@ -7,6 +7,7 @@ group (docs/design/groups.md#the-group-index).
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
@@ -14,6 +15,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from logeion.log.steps import Steps, T, run_in_thread
+from logeion.progress.facts import Past
 from logeion.wire.batch import BatchHeader
 from logeion.wire.markers import read_txn_marker, skip_to_last_marker
 from logeion.wire.records import decode_batch_records
@@ -31,13 +33,13 @@ from ..messages import (
 from ..rules.expiry_delay import ExpiryDelay
 from ..settings.sections import GroupsSection
 from ..storage.tail import BATCH_BYTES_MAX
-from .assignees import list_classic_assignees, make_assignee
+from .assignees import list_classic_assignees, list_worker_assignees, make_assignee
 from .group_table import GroupTable
 from .idle_groups import ONCE, Summary, Survey, summarise_group
 from .kafka_schemas import plain_commit_group
 from .machine import GroupMachine
 from .pending import Pending
-from .records import ClassicValue, MemberKey, MemberValue, OffsetKey, OffsetValue, ShareValue
+from .records import ClassicValue, MemberKey, MemberValue, OffsetKey, OffsetValue, ShareMemberValue, ShareValue
 from .share import SHARE
 from .step import Now
 from .stored import (
@@ -49,6 +51,7 @@ from .stored import (
     stored_key_variants,
     validate_and_decode_key,
 )
+from .tenure import describe_past
 from .watch import EMPTY_GROUPS_MAX, GroupWatch
 
 # Records read for one page of positions.
@@ -73,7 +76,8 @@ class GroupIndex:
         self._pending = Pending()
         # The decoded positions of the groups that have not changed since the last listing.
         self._listed: dict[str, GroupPositions] = {}
-        self.watch: GroupWatch = GroupWatch(self._cached_group_offsets)
+        self.watch: GroupWatch = GroupWatch(self._cached_group_offsets, self._read_past)
+        self._may_return: list[tuple[bool, int, str]] = []
         self.on_change: Callable[[], None] | None = None
         """Set after the replay. From then on, changed groups are watched. Called when one without members changes."""
         # The groups whose members the present batch changes.
@@ -259,13 +263,27 @@ class GroupIndex:
             return self._summaries[group].used_ms
         return None
 
-    def watch_recent_groups(self, groups: Iterable[str], now_ms: int) -> Steps[None]:
-        """After the replay, watch those of the groups that have members or are likely to return."""
+    def watch_stored_groups(self, groups: Iterable[str], now_ms: int) -> Steps[None]:
+        """After the replay, watch those of the groups that have members, and note the others that may return."""
         for group in filter(self.groups.__contains__, groups):
             summary = yield from self._summarise_group(group)
-            may_return = summary.traits.runs != ONCE and not summary.is_idle(now_ms)
-            if summary.traits.has_members or (may_return and len(self.watch.groups) < EMPTY_GROUPS_MAX):
-                self.watch.watch_group(group)
+            is_regular, is_queue = summary.traits.runs != ONCE, summary.traits.group_type == SHARE
+            if summary.traits.has_members:
+                self.watch.watch_group(group, is_stored=True)
+            elif is_regular or not summary.is_idle(now_ms):
+                heapq.heappush(self._may_return, (is_regular, now_ms if is_queue else summary.used_ms, group))
+                if len(self._may_return) > EMPTY_GROUPS_MAX:
+                    heapq.heappop(self._may_return)
+
+    def watch_groups_that_may_return(self) -> Steps[None]:
+        """Watch those that ``watch_stored_groups`` has noted. Regular groups and recent ones were preferred."""
+        while self._may_return:
+            self.watch.watch_group(self._may_return.pop()[2], is_stored=True)
+            yield None
+
+    def _read_past(self, group: str, now_ms: int) -> Steps[Past]:
+        records = self._committed_records(group)
+        return (yield from self.run_group_read(group, lambda: describe_past(assemble_group_records(records), now_ms)))
 
     def list_active_group_offsets(
         self, request: ListPositions, running: Collection[str], now: Now
@@ -289,7 +307,7 @@ class GroupIndex:
             return PositionsListed(groups=[self.watch.with_progress_history(only, now)] if only else [])
         after = request.after
         if request.watched:
-            among = self.watch.list_notable_groups()
+            among = self.watch.list_notable_groups(now)
         if among is not None:
             names: Iterable[str] = sorted(name for name in among if after is None or name > after)
         else:
@@ -297,7 +315,7 @@ class GroupIndex:
         found: list[GroupPositions] = []
         records = left_out = 0
         for group in names:
-            if self._is_chosen_and_unchanged(group, self.survey.unlisted):
+            if self._is_chosen_and_unchanged(group, self.survey.unlisted) and not self.watch.has_stake(group):
                 self._listed.pop(group, None)
                 left_out += 1
                 if not left_out % PAGE_GROUPS:
@@ -321,6 +339,7 @@ class GroupIndex:
     def _decode_group_offsets(self, group: str) -> GroupPositions:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
         assignees: list[Assignee] = []
+        workers: dict[str, ShareMemberValue] = {}
         for record in assemble_group_records(self._committed_records(group)):
             match record.key, record.value:
                 case OffsetKey(partition=partition), OffsetValue() as position:
@@ -328,14 +347,15 @@ class GroupIndex:
                 case MemberKey(member_id=member_id), MemberValue() as member:
                     members += 1
                     assignees.append(make_assignee(member_id, member))
-                case MemberKey(), _:
+                case MemberKey(member_id=member_id), ShareMemberValue() as worker:
                     members += 1
+                    workers[member_id] = worker
                 case _, ClassicValue() as head:
                     members += len(head.members)
                     assignees += list_classic_assignees(head)
                 case _, ShareValue():
                     share = True
-        return GroupPositions(group, members, topics, share, assignees)
+        return GroupPositions(group, members, topics, share, assignees + list_worker_assignees(workers))
 
     def deleted_topic_ids(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
         """The topics in which the group has positions, but which are not among the ``existing``."""

@@ -28,6 +28,7 @@ from .records import (
     SavedMember,
     ShareMemberValue,
     ShareValue,
+    Tenure,
     Value,
     convert_struct,
 )
@@ -54,11 +55,13 @@ class _MemberExtra(msgspec.Struct, array_like=True):
 class _ClassicExtra(msgspec.Struct, array_like=True):
     assigned: bool
     members: list[_MemberExtra]
+    tenure: Tenure | None = None
 
 
 class _ConsumerExtra(msgspec.Struct, array_like=True):
     assignor: str
     topics: dict[str, tuple[str, int]]
+    tenure: Tenure | None = None
 
 
 def owning_record_key(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
@@ -138,7 +141,9 @@ def _classic_group_to_kafka(group: str, value: ClassicValue) -> Part:
     metadata = kafka.GroupMetadata(
         value.protocol_type, value.generation, value.protocol, value.leader or None, value.time_ms, members
     )
-    return Part(kafka.OfGroup(group), metadata, msgspec.msgpack.encode(_ClassicExtra(value.assigned, extras)))
+    return Part(
+        kafka.OfGroup(group), metadata, msgspec.msgpack.encode(_ClassicExtra(value.assigned, extras, value.tenure))
+    )
 
 
 def _classic_group_from_kafka(part: Part) -> ClassicValue:
@@ -152,6 +157,7 @@ def _classic_group_from_kafka(part: Part) -> ClassicValue:
         leader=value.leader or "",
         assigned=extra.assigned,
         members=[_to_saved_member(*pair) for pair in zip(value.members, extra.members, strict=True)],
+        tenure=extra.tenure,
     )
 
 
@@ -173,7 +179,10 @@ def _to_saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedM
 
 
 def _consumer_group_to_kafka(group: str, value: ConsumerValue) -> list[Part]:
-    key, extra = kafka.OfGroup(group), msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics))
+    key, extra = (
+        kafka.OfGroup(group),
+        msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics, value.tenure)),
+    )
     parts = [Part(key, kafka.ConsumerGroupMetadata(value.group_epoch), extra)]
     for member_id, topics in value.targets.items():
         target = kafka.TargetMember([kafka.Partitions(topic.topic_id, topic.partitions) for topic in topics])
@@ -194,6 +203,7 @@ def _consumer_group_from_kafka(head: Part, target: kafka.TargetMetadata, parts: 
             if type(part.key) is kafka.OfMember
         },
         topics=extra.topics,
+        tenure=extra.tenure,
     )
 
 

@@ -35,10 +35,12 @@ from .records import (
     OffsetKey,
     ShareMemberValue,
     ShareValue,
+    Tenure,
 )
 from .refusals import REFUSALS, describe_refusal
 from .share import SHARE, ShareGroup, validate_heartbeat_request
 from .step import Known, Now, PendingRecords, Step, Token
+from .tenure import update_tenure
 
 Request = (
     m.JoinGroup
@@ -81,6 +83,7 @@ class GroupMachine:
         self.expiry_delay: ExpiryDelay = ExpiryDelay(settings.offsets_retention_ms)
         self.surplus_since_ms: int | None = None
         """The group's last use, if the group must go because of ``groups.idle_max``."""
+        self._tenure: Tenure | None = None
         self._check_at = math.inf
         self._patterns = Patterns()
 
@@ -129,6 +132,17 @@ class GroupMachine:
             if code in REFUSALS and (refusal := describe_refusal(self.group, self.membership, request, code)):
                 step.causes.append(refusal)
         self._downgrade_if_only_classic(now, step)
+        return step if isinstance(request, m.CommitOffsets) else self._add_tenure(step, now)
+
+    def _add_tenure(self, step: Step, now: Now) -> Step:
+        """Note in the group's own record, under either protocol, since when it has members or has none."""
+        for at, record in enumerate(step.records):
+            if self.membership is None:
+                self._tenure = None
+            elif isinstance(record.value, (ClassicValue, ConsumerValue)):
+                clients = (member.client_id for member in self.membership.members.values())
+                self._tenure = update_tenure(self._tenure, clients, now.wall_ms)
+                step.records[at] = GroupRecord(record.key, replace(record.value, tenure=self._tenure))
         return step
 
     def _dispatch_request(
@@ -192,7 +206,7 @@ class GroupMachine:
             expiry = self.expire_offsets(now)
             step.records += expiry.records
             step.expired = expiry.expired
-        return step
+        return self._add_tenure(step, now)
 
     def expire_offsets(self, now: Now) -> Step:
         """Drop the positions that are past their retention. An empty group without positions is deleted, too."""
@@ -236,7 +250,7 @@ class GroupMachine:
         self.topics = topics
         if isinstance(self.membership, (ConsumerGroup, ShareGroup)):
             self.membership.on_topics_changed(topics, now, step)
-        return step
+        return self._add_tenure(step, now)
 
     def prematch_topic_patterns(self, topics: Collection[str], new_pattern: str | None = None) -> Iterator[None]:
         """Match the members' patterns in steps, so that the next decision need not. One match may take milliseconds."""
@@ -273,6 +287,7 @@ class GroupMachine:
                 assert_never(record.key)
 
     def _replay_group(self, value: object) -> None:
+        self._tenure = value.tenure if isinstance(value, (ClassicValue, ConsumerValue)) else None
         match value:
             case None:
                 self.membership = None

@@ -88,7 +88,13 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
         # Nobody else can read a partition that the member has not released yet.
         owned, wanted = group_by_topic(self.owned | self.revoking, names), group_by_topic(target, names)
         return convert_struct(
-            self, DescribedMember, member_epoch=self.epoch, owned=owned, target=wanted, classic=self.is_classic
+            self,
+            DescribedMember,
+            member_epoch=self.epoch,
+            owned=owned,
+            target=wanted,
+            classic=self.is_classic,
+            awaited=self.due < math.inf,
         )
 
 

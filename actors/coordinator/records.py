@@ -72,6 +72,16 @@ class SavedMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     """The generation that the member still knows, if it has not joined since the group had another protocol."""
 
 
+class Tenure(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A group's last time with members. ``left_ms`` is 0 while it lasts; ``pause_ms`` is -1 before the first."""
+
+    joined_ms: int
+    left_ms: int = 0
+    pause_ms: int = -1
+    by_command: bool = False
+    """Whether the last members were those of ``logeion consume``."""
+
+
 class ClassicValue(msgspec.Struct, frozen=True, kw_only=True, tag="c", omit_defaults=True, gc=False):
     """A classic generation: written when its members are complete, and again with their assignments.
 
@@ -85,6 +95,7 @@ class ClassicValue(msgspec.Struct, frozen=True, kw_only=True, tag="c", omit_defa
     leader: str = ""
     assigned: bool = False
     members: list[SavedMember] = []
+    tenure: Tenure | None = None
 
 
 class ConsumerValue(msgspec.Struct, frozen=True, kw_only=True, tag="n", omit_defaults=True, gc=False):
@@ -96,6 +107,7 @@ class ConsumerValue(msgspec.Struct, frozen=True, kw_only=True, tag="n", omit_def
     assignor: str = "uniform"
     targets: dict[str, list[TopicPartitions]] = {}
     topics: dict[str, tuple[str, int]] = {}
+    tenure: Tenure | None = None
 
 
 class MemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="m", omit_defaults=True, gc=False):

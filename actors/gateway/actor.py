@@ -20,6 +20,7 @@ from ..runtime.shell import Shell
 from .dialler import Dialler
 from .port.console_port import ConsolePort
 from .port.kafka_port import Port
+from .records.fetch_gaps import list_fetches
 from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -152,8 +153,11 @@ class GatewayShell(Shell):
     @handles(m.DescribeLogs)
     def _on_describe_logs(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:
         if asked.gaps:
-            gaps = self.gateway.partitions.gaps.list_recent(set(asked.topics or ()), self.loop.time())
-            return m.LogsDescribed(logs=[], gaps=gaps)
+            partitions, topics, now = self.gateway.partitions, set(asked.topics or ()), self.loop.time()
+            cursors = ((key, link.cursors) for key, link in partitions.links.items() if key[0] in topics)
+            return m.LogsDescribed(
+                logs=[], gaps=partitions.gaps.list_recent(topics, now), fetches=list_fetches(cursors, now)
+            )
         if asked.producers_of:
             producers = self.gateway.partitions.outcomes.producers
             return m.LogsDescribed(logs=[], producers=producers.list_producers(asked.producers_of, self.loop.time()))

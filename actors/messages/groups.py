@@ -232,6 +232,8 @@ class DescribedMember(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     target: list[TopicPartitions] = []
     classic: bool = False
     """Whether the member uses the classic protocol in a consumer group."""
+    awaited: bool = False
+    """Whether a rebalance waits for this member."""
 
 
 class GroupDescribed(Message, frozen=True, kw_only=True):

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.console.progress import Bounds, History, Member
 from logeion.console.shapes import ProducerList
+from logeion.progress.facts import Bounds, Fetch, Member
+from logeion.progress.verdict import History
 
 from .base import Message
 
@@ -49,11 +50,17 @@ class ListPositions(Message, frozen=True, kw_only=True):
 
 
 class Assignee(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A member and its partitions by topic id, or ``by_name`` of the topic as the classic protocol has them."""
+    """A member and its partitions by topic id, or ``by_name`` of the topic as the classic protocol has them.
+
+    A queue's worker has all partitions of its topics, and its lists are empty.
+    """
 
     member: Member
     topics: dict[str, list[int]]
     by_name: bool = False
+    # Its ``max.poll.interval.ms``.
+    poll_ms: int = 300_000
+    is_worker: bool = False
 
 
 class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -99,7 +106,7 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     own: bool = False
     warnings: bool = False
     producers_of: str = ""
-    # Asks instead for the recent fetches below the starts of the logs of ``topics``.
+    # Asks instead for the consumers' fetches in ``topics``, and for the recent ones below the logs' starts.
     gaps: bool = False
     # Nobody looks: no log is opened, and no cold read is waited for.
     background: bool = False
@@ -115,24 +122,28 @@ class GatherLogs(Message, frozen=True, kw_only=True):
     topics: list[str]
     # As in ``DescribeLogs``.
     gaps: bool = False
+    # Asks instead for the figures of these queues, as ``QueuesDescribed``.
+    queues: list[str] = []
 
 
 class FetchGap(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A client has asked for ``offset``, but the log began at ``start``."""
+    """A client has asked for ``offset``, but the log began at ``start``. It went on at ``resumed``, if known."""
 
     topic_id: str
     partition: int
     client_id: str
     offset: int
     start: int
+    resumed: int = -1
 
 
 class OffsetsMissed(Message, frozen=True, kw_only=True):
-    """A group index to its Node: this number of offsets was deleted before the group had committed them."""
+    """A group index to its Node: this number of offsets was deleted unread, skipped or rewound, by its ``kind``."""
 
     group: str
     topic: str
     count: int
+    kind: str = "deleted_unread"
 
 
 class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -152,11 +163,20 @@ class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     # The producer of the oldest open transaction, and ``trailing`` for the last stable offset.
     open_producer: int = -1
     stable_trailing: int = 0
+    # As in ``Bounds``.
+    retention_ms: int = -1
+    capacity: int = -1
+    compacted: bool = False
 
     @property
     def bounds(self) -> Bounds:
-        """The figures that decide a lag."""
-        return Bounds(self.start, self.end, self.trailing)
+        """The figures that decide a lag and the time left."""
+        return Bounds(self.start, self.end, self.trailing, self.retention_ms, self.capacity, self.compacted)
+
+    def has_open_transaction_at(self, offset: int) -> bool:
+        """Whether the next record from this offset on belongs to an open transaction."""
+        stable = self.end - self.held_back
+        return self.held_back > 0 and stable - self.stable_trailing <= max(offset, self.start) <= stable
 
 
 class Traffic(msgspec.Struct, array_like=True, gc=False):
@@ -205,6 +225,7 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     disk_full: bool = False
     timestamps: list[tuple[tuple[str, int, int], int]] = []
     gaps: list[FetchGap] = []
+    fetches: list[tuple[tuple[str, int], list[Fetch]]] = []
 
 
 class DescribeSyncs(Message, frozen=True, kw_only=True):

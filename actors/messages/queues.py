@@ -147,10 +147,11 @@ class ReleaseLocks(Message, frozen=True, kw_only=True):
 class DescribeQueues(Message, frozen=True, kw_only=True):
     """An actor of any host to QueueStore: describe this group's partitions, or those of all groups of the store.
 
-    ``with_progress`` asks for all that is stored, for a backup.
+    ``with_progress`` asks for all that is stored, for a backup. With ``among``, only those groups are described.
     """
 
     group: str | None = None
+    among: set[str] | None = None
     with_progress: bool = False
 
 
@@ -176,6 +177,9 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     dead: int
     deleted: int = -1
     progress: QueueProgress | None = None
+    # The end of the readable records, and the oldest one that waits or is locked; -1 if that is not known.
+    end: int = -1
+    oldest: int = -1
 
 
 class QueuesDescribed(Message, frozen=True, kw_only=True):

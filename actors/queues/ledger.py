@@ -99,6 +99,8 @@ class Account:
             archiving=archiving,
             dead=self.dead,
             deleted=self.deleted + max(0, passed - locked) if log and (locks is not None or not passed) else -1,
+            end=max(end, log_end) if log else -1,
+            oldest=next((run.first for run in available if run.due_ms <= now_ms), end),
         )
 
 

@@ -155,7 +155,8 @@ class StoreShell(StateLogShell):
     @handles(m.DescribeQueues)
     async def _on_describe_queues(self, lane: Lane, request: int, message: m.DescribeQueues) -> None:
         accounts = self.ledger.accounts
-        keys = sorted(key for key in accounts if message.group in (None, key.group))
+        wanted = message.among if message.group is None else {message.group}
+        keys = sorted(key for key in accounts if wanted is None or key.group in wanted)
         if keys and not self._topics.known.is_set():
             await asyncio.wait([known := self.spawn(self._topics.known.wait())], timeout=DESCRIBE_S)
             known.cancel()

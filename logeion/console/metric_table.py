@@ -20,6 +20,24 @@ class Row(NamedTuple):
 
 _ACTIVE = "Only the active controller counts them; other nodes report 0."
 
+
+def _list_reader_rows(prefix: str, label: str) -> list[Row]:
+    """The rows that groups and queues have in common."""
+    texts = {
+        "overdue_seconds": "The standstill with members, less their usual interval of commits. It stays when they go.",
+        "absent_seconds": "How long a topic that usually has a consumer has had none, once its lag has grown.",
+        "present_seconds": "How long that topic has had a consumer. Left out unless it is absent.",
+        "falling_behind_seconds": "How long more records have arrived than the working reader has read.",
+        "time_left_seconds": "The time until retention may delete the oldest unread record of a reader that is behind.",
+        "at_risk": "1 if that deletion is near, and the reader will not outrun it; otherwise left out.",
+    }
+    labels = f"{label},topic,partition"
+    activity = Row(
+        f"{prefix}_activity", f"{labels},activity", "1 for the reason why records wait; none while it reads."
+    )
+    return [activity, *(Row(f"{prefix}_{name}", labels, text) for name, text in texts.items())]
+
+
 NODE_METRICS: dict[str, list[Row]] = {
     "Partitions and replication": [
         Row("kafka_server_replicamanager_leadercount", "", "Partitions that this node leads."),
@@ -246,6 +264,17 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
             "consumergroup,topic,partition",
             "Offsets that were deleted unread, until an hour after the group has gone on.",
         ),
+        Row(
+            "logeion_consumergroup_skipped_records",
+            "consumergroup,topic,partition",
+            "Waiting offsets that a client's auto.offset.reset has jumped over, for an hour or until a reset.",
+        ),
+        Row(
+            "logeion_consumergroup_beyond_end_offsets",
+            "consumergroup,topic,partition",
+            "How far the committed offset lies beyond the log's end.",
+        ),
+        *_list_reader_rows("logeion_consumergroup", "consumergroup"),
     ],
     "Queues": [
         Row("logeion_queue_waiting_records", "group,topic,partition", "Records that wait for a worker."),
@@ -259,6 +288,19 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
         ),
         Row("logeion_queue_deleted_records_total", "group,topic,partition", "Offsets that were deleted undone."),
         Row("logeion_queue_members", "group", "Workers of the queue."),
+        Row("logeion_queue_lag_records", "group,topic,partition", "Records that wait or are locked."),
+        Row("logeion_queue_lag_seconds", "group,topic,partition", "The age of the oldest of them, by its timestamp."),
+        Row(
+            "logeion_queue_standstill_attempts",
+            "group,topic,partition",
+            "Workers in a row that have finished no job, if more than one.",
+        ),
+        Row(
+            "logeion_queue_dead_ratio",
+            "group,topic,partition",
+            "The share of the whole queue's recent jobs that were rejected or out of attempts, from five such jobs on.",
+        ),
+        *_list_reader_rows("logeion_queue", "group"),
     ],
     "Tiered storage": [
         Row("logeion_tiering_local_bytes", "topic,partition", "The size of the log on the leader's disk."),

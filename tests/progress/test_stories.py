@@ -6,14 +6,13 @@ import subprocess
 import pytest
 
 from logeion.actors.coordinator.watch import EMPTY_GROUPS_MAX, EMPTY_S
+from logeion.actors.node.monitor.rebalances import SETTLED_MS, find_rebalance_loops
 from logeion.cli.generate import prometheus
-from logeion.console.attention import SETTLED_MS, find_rebalance_loops
 from logeion.console.shapes import Event
 from tests.harness.tools import require_tool
 from tests.progress.stories import HOUR, MINUTE, STORIES, Story, play
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("name", STORIES)
 def test_screens_show_only_the_findings_of_the_story(name):
     assert play(name).kinds == STORIES[name][1]
@@ -45,11 +44,12 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
     monkeypatch.setattr(prometheus, "ALERTS", {"warning": ours})
     tests = []
     for name, (_, _, alerts) in STORIES.items():
-        story = play(name)
+        story = play(name, scraped=True)
         tests.append(make_rule_test(name, story, alerts, alerts))
         if alerts:
-            story.open_at = None
-            story.serve(HOUR if "GroupMissedRecords" in alerts else 7 * MINUTE)
+            story.open_at, story.dying = None, 0
+            story.committed = {number: min(offset, story.ends[number]) for number, offset in story.committed.items()}
+            story.serve(HOUR + 7 * MINUTE if alerts & {"GroupMissedRecords", "GroupSkippedRecords"} else 12 * MINUTE)
             assert not story.findings
             tests.append(make_rule_test(f"{name}, cured", story, alerts, ()))
     queue = Story()
@@ -61,14 +61,14 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
     subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)
 
 
-def test_throwaway_groups_displace_no_service_and_all_are_forgotten_after_a_week():
+def test_throwaway_groups_displace_no_service_and_groups_that_ran_once_are_forgotten_after_a_week():
     story = Story()
     story.serve(MINUTE)
     story.leave()
     story.run(MINUTE)
     for number in range(EMPTY_GROUPS_MAX + 50):
         story.watch.watch_group(f"throwaway-{number}")
-    story.run(MINUTE)
+    story.run(2 * MINUTE)
     assert len(story.watch.groups) == EMPTY_GROUPS_MAX and "g" in story.watch.groups
     assert story.watch.count_active_groups_and_partitions(story.now) == 0
     story.now += int(EMPTY_S)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.coordinator.watch import STUCK_S
 from logeion.actors.storage.tail import STATE_S
-from logeion.console.progress import STUCK_MS, Bounds, assess_progress
+from logeion.progress.states import STUCK_S
+from logeion.progress.verdict import STUCK_MS, assess_progress
 from tests.sim.test_groups_on_cluster import Scene
 from tests.sim.world.coordinators import CoordinatorProcess
 
@@ -18,12 +18,12 @@ def wait_for_sample(scene: Scene) -> CoordinatorProcess:
 
     def list_samples() -> set[tuple[CoordinatorProcess, float]]:
         return {
-            (process, group.sampled_at)
+            (process, group.reader.sampled_at)
             for host in scene.stage.hosts.values()
             for process in host.processes.values()
             if isinstance(process, CoordinatorProcess) and process.spec.kind == "index" and process.serves
             for group in process.shell.index.watch.groups.values()
-            if group.sampled_at is not None
+            if group.reader.sampled_at is not None
         }
 
     before = list_samples()
@@ -36,10 +36,10 @@ def test_an_index_skips_its_samples_while_its_partition_is_silent() -> None:
     scene.stage.pause(6)  # the first upkeep
     index = wait_for_sample(scene)
     group = index.shell.index.watch.groups["group-0"]
-    sampled_at = group.sampled_at
+    sampled_at = group.reader.sampled_at
     index.partition_port().delay(STATE_S + 5)
     scene.stage.pause(STATE_S + 4)
-    assert index.alive and group.sampled_at == sampled_at
+    assert index.alive and group.reader.sampled_at == sampled_at
     assert wait_for_sample(scene) is index
 
 
@@ -57,8 +57,8 @@ def test_a_lagging_group_is_still_working_after_its_coordinator_has_moved(monkey
     while stage.engine.time < until:
         second = wait_for_sample(scene)
         group = second.shell.index.watch.groups["group-0"]
-        known = group.partitions[key]
-        history = known.make_history(group.sampled_at)
-        assert not history.missed and not history.members_left_stuck and history.assigned_ms < STUCK_MS
+        known = group.reader.partitions[key]
+        history = group.reader.make_history(key, group.reader.sampled_at)
+        assert not history.missed and history.activity in ("reading", "away") and history.assigned_ms < STUCK_MS
     assert second.host != first.host and history.behind
-    assert assess_progress("", 0, known.committed, Bounds(0, known.end, 0), known.member, history).progress == "working"
+    assert assess_progress("", 0, known.committed, known.log, known.member, history).progress == "working"

@@ -220,6 +220,8 @@ class Connection(Responder):
         # The address the client connected to and the client's own, as (host, port).
         self.local: tuple[str, int] = local or sock.getsockname()[:2]
         self.peer = peer
+        # The same as one string, whose hash is cached.
+        self.address: str = f"{peer[0]} {peer[1]}"
         self.listener: Listener = cluster.config.listeners.listener_at_port(self.local[1])
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
         self.principal: str = principal

@@ -443,6 +443,8 @@ class _Reading:
         state, offset = source.state, asked.fetch_offset
         if call.rack and self._try_redirect_to_follower(source, offset, result):
             return True
+        exchange = call.exchange
+        link.cursors.record_fetch(exchange.connection.address, exchange.header.client_id, offset, call.began)
         action, watermark = decide_fetch_action(state, offset, epoch, freshness, question, self.leadership)
         if state is not None:
             _set_result_offsets(result, state)
@@ -483,8 +485,9 @@ class _Reading:
             call, state = self.call, link.source.state
             if state is not None:
                 client_id = call.exchange.header.client_id or ""
+                cursor = link.cursors.by_peer.get(call.exchange.connection.address)
                 call.partitions.gaps.record_out_of_range_fetch(
-                    link.key, client_id, offset, state.log_start, call.cluster.loop.time()
+                    link.key, client_id, offset, state.log_start, call.cluster.loop.time(), cursor
                 )
             raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
         if action is Action.ASK_LEADER:

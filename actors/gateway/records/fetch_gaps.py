@@ -1,27 +1,56 @@
-"""The recent fetches of deleted offsets. They prove that a consumer has missed records. Pure."""
+"""What a Gateway tells of its consumers: their cursors, and their recent fetches of deleted offsets. Pure."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from logeion.progress.facts import Fetch
+
 from ...messages import FetchGap
 from ...metadata.image import Key
+from .cursors import CLIENT_ID_MAX, KEPT_S, Cursor, Cursors
 
-GAPS_MAX, KEPT_S = 2_000, 120.0
-CLIENT_ID_MAX = 255
+GAPS_MAX, FETCHES_MAX = 2_000, 2_000
 
 
 class FetchGaps:
-    """One Gateway's newest gaps."""
+    """One Gateway's newest gaps. They prove that a consumer has missed records."""
 
     def __init__(self) -> None:
-        self._noted_at: dict[FetchGap, float] = {}
+        self._noted: dict[FetchGap, tuple[float, Cursor | None]] = {}
 
-    def record_out_of_range_fetch(self, key: Key, client_id: str, offset: int, start: int, now: float) -> None:
+    def record_out_of_range_fetch(
+        self, key: Key, client_id: str, offset: int, start: int, now: float, cursor: Cursor | None = None
+    ) -> None:
         """A fetch was refused as out of range."""
         if 0 <= offset < start:
-            self._noted_at[FetchGap(*key, client_id[:CLIENT_ID_MAX], offset, start)] = now
-            if len(self._noted_at) > GAPS_MAX:
-                del self._noted_at[next(iter(self._noted_at))]
+            if cursor is not None:
+                cursor.refused, cursor.resumed = offset, -1
+            self._noted[FetchGap(*key, client_id[:CLIENT_ID_MAX], offset, start)] = now, cursor
+            if len(self._noted) > GAPS_MAX:
+                del self._noted[next(iter(self._noted))]
 
     def list_recent(self, topics: set[str], now: float) -> list[FetchGap]:
         """The gaps in the topics with these ids."""
-        return [gap for gap, at in self._noted_at.items() if gap.topic_id in topics and now - at < KEPT_S]
+        return [
+            replace(gap, resumed=cursor.resumed) if cursor and cursor.refused == gap.offset else gap
+            for gap, (at, cursor) in self._noted.items()
+            if gap.topic_id in topics and now - at < KEPT_S
+        ]
+
+
+def list_fetches(partitions: Iterable[tuple[Key, Cursors]], now: float) -> list[tuple[Key, list[Fetch]]]:
+    """The cursors of those partitions that have had room for all, up to about ``FETCHES_MAX``."""
+    found, count = [], 0
+    for key, cursors in partitions:
+        if cursors.by_peer and now >= cursors.crowded_until and count < FETCHES_MAX:
+            found.append((key, [_describe_cursor(peer, cursor, now) for peer, cursor in cursors.by_peer.items()]))
+            count += len(cursors.by_peer)
+    return found
+
+
+def _describe_cursor(peer: str, cursor: Cursor, now: float) -> Fetch:
+    host = peer.partition(" ")[0].removeprefix("::ffff:")
+    return Fetch(cursor.client_id, host, cursor.first, cursor.last, now - cursor.first_at, now - cursor.last_at)

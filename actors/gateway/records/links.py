@@ -35,6 +35,7 @@ from ...messages import (
     WatchEnded,
 )
 from ...metadata.image import Key, PartitionChanged
+from .cursors import Cursors
 from .forward import Forward
 from .held_batches import Held, HeldBatches
 from .leader_lane import LeaderLane
@@ -69,6 +70,7 @@ class Link(LeaderLane):
         # A leader epoch, and until when requests wait for the high watermark to reach its start.
         self.watermark_wait: tuple[int, float] = (-1, 0.0)
         self.source: FetchSource = FetchSource(self, view, sources)
+        self.cursors: Cursors = Cursors()
         self.held_batches: HeldBatches[Part] = HeldBatches()
         self._forward: Forward | None = None
         self._probe: Watch | None = None

@@ -16,10 +16,10 @@ from ..machine.figures import build_cluster_summary, cluster_metrics, node_metri
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag_reasons
 from ..monitor.mirror_figures import describe_all_mirrors, mirror_metrics
-from ..monitor.offset_samples import offset_metrics, progress_metrics, queue_metrics
+from ..monitor.offset_samples import offset_metrics, progress_metrics, queue_metrics, queue_progress_metrics
 from ..monitor.service import Monitor
 from ..monitor.tier_figures import gather_tiering_reports, tier_metrics
-from ..monitor.verdicts import assess_group_progress
+from ..monitor.verdicts import assess_group_progress, assess_queue_progress
 from ..repair.service import Repairs
 
 # Long enough for an election, and shorter than the timeout of the generated probe.
@@ -86,4 +86,7 @@ class NodeView:
             lambda group: (group.group, assess_group_progress(image, offsets, group)), groups
         )
         found = offset_metrics(image, offsets) + progress_metrics(verdicts) + queue_metrics(image, backlogs)
-        return found + mirror_metrics(mirrors) + tier_metrics(image, tiers)
+        queues = await map_in_time_slices(
+            lambda queue: (queue.group, assess_queue_progress(image, backlogs.offsets, queue)), backlogs.offsets.queues
+        )
+        return found + queue_progress_metrics(queues) + mirror_metrics(mirrors) + tier_metrics(image, tiers)

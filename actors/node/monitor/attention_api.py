@@ -1,4 +1,4 @@
-"""``/api/attention``: the groups and queues that need an operator, the worst first."""
+"""``/api/attention``: the groups and queues that need an operator, the most urgent first."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from itertools import chain
 from msgspec.structs import asdict
 
 from logeion.console.access import Need
-from logeion.console.attention import (
-    REBALANCES_MS,
-    Finding,
-    deleted_job_findings,
-    find_group_problems,
-    find_rebalance_loops,
-    format_command,
-)
 from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, map_in_time_slices
+from logeion.progress.findings import (
+    Finding,
+    find_group_problems,
+    find_queue_problems,
+    format_command,
+    report_deleted_jobs,
+    sort_by_urgency,
+)
 
 from ... import messages as m
 from ...runtime.cluster.permissions import DESCRIBE, GROUP
 from .events_api import SIFTED, list_events
 from .queries import Listing
-from .rebalances import REBALANCE
+from .rebalances import REBALANCE, REBALANCES_MS, find_rebalance_loops
 from .service import Monitor
 from .user_rights import UserRights
-from .verdicts import assess_group_progress, redact_verdicts_for_user
+from .verdicts import assess_group_progress, assess_queue_progress, redact_verdicts_for_user
 
 DELETED_JOBS_MS = 3_600_000
 
@@ -53,17 +53,25 @@ class AttentionApi:
         def findings_for_group(group: m.GroupPositions) -> list[Finding]:
             if not rights.allows(DESCRIBE, GROUP, group.group):
                 return []
-            visible = redact_verdicts_for_user(assess_group_progress(monitor.node_state.image, offsets, group), rights)
-            return list(find_group_problems(group.group, visible.verdicts, group.absent_ms, described=False))
+            assess = assess_queue_progress if group.share else assess_group_progress
+            verdicts = redact_verdicts_for_user(assess(monitor.node_state.image, offsets, group), rights).verdicts
+            if group.share:
+                return find_queue_problems(group.group, verdicts, described=False)
+            return find_group_problems(group.group, verdicts, group.absent_ms, described=False)
 
-        findings = list(chain.from_iterable(await map_in_time_slices(findings_for_group, offsets.groups)))
+        readers = [*offsets.groups, *offsets.queues]
+        findings = list(chain.from_iterable(await map_in_time_slices(findings_for_group, readers)))
         # A job joins and leaves at each run, and that is no problem.
         services = {group.group for group in offsets.groups if group.usually_present}
         findings += find_rebalance_loops(
             (event for event in rebalances if event.kind == REBALANCE and event.fields["group"] in services), now_ms
         )
-        findings += deleted_job_findings(event for event in deletions if event.kind == "group.jobs_deleted")
-        findings.sort(key=lambda finding: (finding.level != "error", finding.name))
+        # The events outlast a move of the index, and tell of queues that it does not watch.
+        losses = {str(event.fields["group"]): event.fields for event in deletions if event.kind == "group.jobs_deleted"}
+        told = {finding.name for finding in findings if finding.kind == "deleted_jobs"}
+        for queue in losses.keys() - told:
+            findings.append(report_deleted_jobs(queue, str(losses[queue]["topic"]), int(str(losses[queue]["offsets"]))))
+        findings = sort_by_urgency(findings)
         rows = await map_in_time_slices(
             finding_to_json, (found for found in findings if query.match.lower() in found.name.lower())
         )

@@ -267,9 +267,15 @@ class Chronicle:
         self._add_event(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
 
     def on_offsets_missed(self, loss: m.OffsetsMissed) -> None:
-        """Retention or a trim has deleted records that a consumer group had not read."""
-        text = f"group {loss.group!r} has lost {loss.count:,} unread offsets of {loss.topic} to retention or a trim"
-        self._add_event("warning", "group.deleted_unread", text, group=loss.group, topic=loss.topic, offsets=loss.count)
+        """A consumer group has lost records, has skipped them, or has gone back."""
+        what = {
+            "deleted_unread": f"has lost {loss.count:,} unread offsets of {loss.topic} to retention or a trim",
+            "skipped": f"has skipped {loss.count:,} waiting offsets of {loss.topic} by its auto.offset.reset",
+            "rewound": f"has gone back by {loss.count:,} offsets in {loss.topic}",
+        }
+        level: Level = "info" if loss.kind == "rewound" else "warning"
+        text = f"group {loss.group!r} {what[loss.kind]}"
+        self._add_event(level, f"group.{loss.kind}", text, group=loss.group, topic=loss.topic, offsets=loss.count)
 
     def on_jobs_deleted(self, loss: m.JobsDeleted) -> None:
         """Retention or a trim has deleted unfinished jobs of a queue."""

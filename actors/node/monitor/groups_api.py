@@ -13,10 +13,11 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from logeion.console.access import Need
-from logeion.console.attention import find_group_problems
-from logeion.console.progress import RANKS, GroupVerdicts, Member, State, Totals, Verdict, sum_progress
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
+from logeion.progress.facts import Member
+from logeion.progress.findings import find_group_problems
+from logeion.progress.verdict import RANKS, GroupVerdicts, History, Totals, Verdict, sum_progress
 from logeion.wire.receipts import is_receipt_group
 
 from ... import messages as m
@@ -36,7 +37,7 @@ INDEX_S = 2.0
 VIEWS_MAX = 8
 
 
-class GroupRow(msgspec.Struct, frozen=True, gc=False):
+class GroupRow(Totals, gc=False):
     """``committed`` is the sum of the group's offsets. ``lag`` is null while a leader does not answer.
 
     All figures are null if the group reads a topic that the user may not describe. Then it is ``hidden``.
@@ -46,14 +47,9 @@ class GroupRow(msgspec.Struct, frozen=True, gc=False):
     members: int | None
     topics: list[str]
     committed: int | None
-    lag: int | None
     # The largest lag in one partition.
     worst: int | None
     hidden: bool = False
-    progress: State = "unknown"
-    lag_ms: int | None = None
-    deleted_unread: int | None = None
-    standstill_ms: int = 0
 
 
 class GroupsQuery(Listing, frozen=True):
@@ -102,7 +98,7 @@ class _Gathered:
 
 
 class GroupsApi:
-    """The routes. Standstills come first, and then the largest lag."""
+    """The routes. Standstills and risks come first, and then the largest lag."""
 
     def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], users: UserRights) -> None:
         self._users = users
@@ -234,9 +230,9 @@ def _make_list_entry(
     name = group.group
     if not rights.allows(DESCRIBE, GROUP, name):
         return None
-    if group.members or any(entry[2].attempts for entry in group.histories) or is_receipt_group(name):
+    if group.members or any(_is_notable(entry[2]) for entry in group.histories) or is_receipt_group(name):
         row = _group_row(image, offsets, group, rights)
-        order = (row.hidden, not row.standstill_ms, row.lag is not None, -(row.lag or 0), name)
+        order = (row.hidden, not (row.standstill_ms or row.at_risk), row.lag is not None, -(row.lag or 0), name)
         return Listed(order, name, row.topics, group, row.lag, row)
     topics, lag, hidden, known = [], 0, False, True
     for topic_id, positions in group.topics.items():
@@ -255,12 +251,16 @@ def _make_list_entry(
     return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group, lag if known else None)
 
 
+def _is_notable(history: History) -> bool:
+    return history.attempts > 0 or history.behind or history.began is not None
+
+
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:
     """The group as far as the rights show it."""
     verdicts, hidden, _ = redact_verdicts_for_user(assess_group_progress(image, offsets, group), rights)
     names = sorted({row.topic for row in verdicts})
     if hidden:
-        return GroupRow(group.group, None, names, None, None, None, hidden=True)
+        return GroupRow(group.group, None, names, None, None, hidden=True)
     committed = sum(row.committed or 0 for row in verdicts)
     if is_receipt_group(group.group):
         verdicts = []
@@ -270,7 +270,7 @@ def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, 
 
 def _partition_row(verdict: Verdict) -> dict[str, object]:
     row = asdict(verdict)
-    del row["history"]
+    del row["history"], row["overdue_ms"]
     return row
 
 

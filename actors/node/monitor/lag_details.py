@@ -6,15 +6,14 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 
-from logeion.console.progress import STUCK_MS
 from logeion.console.time_slices import Recent, map_in_time_slices
+from logeion.progress.verdict import STUCK_MS
 
 from ... import messages as m
 from ...metadata.image import PartitionChanged
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket_name
-from ...runtime.cluster.group_positions import committed_offsets_by_partition, members_by_partition
 from .peers import Peers
-from .verdicts import Offsets
+from .verdicts import Offsets, assess_group_progress, assess_queue_progress
 
 COORDINATOR_S = 1.0
 # No further page of transactional ids is asked for once this number is known.
@@ -39,33 +38,36 @@ class LagDetails:
         """Fill in the timestamps and the transactions, as far as they arrive in time."""
         if len(self._timestamps) > CACHED_MAX:
             self._timestamps = {}
-        image, known = self._peers.image(), self._timestamps
-        wanted: dict[int, set[Place]] = defaultdict(set)
+        image, offsets.timestamps = self._peers.image(), self._timestamps
         producers: set[int] = set()
+        readers = [*offsets.groups_to_detail(), *offsets.queues]
 
         def collect_needed_lookups(group: m.GroupPositions) -> None:
-            positions = dict.fromkeys(members_by_partition(group.assignees, image), 0) | committed_offsets_by_partition(
-                group, image
-            )
-            for key, offset in positions.items():
-                log, state = offsets.logs.get(key), image.partition(*key)
-                if log and state and log.bounds.lag(offset) and (place := (*key, max(offset, log.start))) not in known:
-                    wanted[state.leader].add(place)
+            (assess_queue_progress if group.share else assess_group_progress)(image, offsets, group)
             for topic_id, partition, history in group.histories:
                 log = offsets.logs.get((topic_id, partition))
                 if log and history.at_transaction and history.standstill_ms >= STUCK_MS:
                     producers.add(log.open_producer)
 
-        await map_in_time_slices(collect_needed_lookups, offsets.groups_to_detail())
-        requests = {node: m.DescribeLogs(topics=[], times_of=list(some)[:ASKED_MAX]) for node, some in wanted.items()}
-        for answer in filter(None, await asyncio.gather(*map(self._ask_node, requests, requests.values()))):
-            known.update(answer.timestamps)
+        # A reader that works near a deletion then needs a second timestamp, which depends on the first.
+        for some in (readers, (group for group in readers if any(entry[2].pace for entry in group.histories))):
+            await map_in_time_slices(collect_needed_lookups, some)
+            await self._date_records(offsets)
         if producers:
             entries, _ = await self.transactions.get_or_refresh()
             blocking = (entry for entry in entries if entry.producer_id in producers)
             offsets.transactions = {entry.producer_id: entry.transactional_id for entry in blocking}
-        offsets.timestamps = known
         return offsets
+
+    async def _date_records(self, offsets: Offsets) -> None:
+        image, wanted = self._peers.image(), defaultdict[int, list[Place]](list)
+        for place in offsets.undated:
+            if state := image.partition(*place[:2]):
+                wanted[state.leader].append(place)
+        offsets.undated = set()
+        requests = {node: m.DescribeLogs(topics=[], times_of=some[:ASKED_MAX]) for node, some in wanted.items()}
+        for answer in filter(None, await asyncio.gather(*map(self._ask_node, requests, requests.values()))):
+            offsets.timestamps.update(answer.timestamps)
 
     async def _list_transactions(self) -> tuple[list[m.TransactionEntry], bool]:
         """The transactional ids with the oldest open transaction first, and whether these are all."""

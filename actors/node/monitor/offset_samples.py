@@ -5,13 +5,14 @@ A large cluster has many groups: samples are made while the page is written, not
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
 from logeion.console.metrics import format_partition_labels, make_labelled_metric, quote_label_value
-from logeion.console.progress import Verdict
 from logeion.console.view import Metric, Sample
+from logeion.progress.figures import GROUP_FIGURES, QUEUE_FIGURES, Figure
+from logeion.progress.verdict import Verdict
 
 from ...messages import QueueEntry
 from ...metadata.image import MetadataImage
@@ -24,6 +25,8 @@ class Backlogs(msgspec.Struct, kw_only=True):
     entries: list[QueueEntry] = []
     members: dict[str, int] = {}
     complete: bool = True
+    # What their verdicts need.
+    offsets: Offsets = msgspec.field(default_factory=Offsets)
 
 
 def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
@@ -88,31 +91,36 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     ]
 
 
-def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric]:
-    """The metrics of these groups' verdicts. A figure that is unknown, or that names no problem, is left out."""
+Judged = Sequence[tuple[str, list[Verdict]]]
 
-    def iter_labelled_progress_rows() -> Iterator[tuple[str, Verdict]]:
-        for group, verdicts in groups:
-            name = quote_label_value(group)
+
+def _iter_labelled_rows(label: str, readers: Judged) -> Iterator[tuple[str, Verdict]]:
+    for reader, verdicts in readers:
+        name = quote_label_value(reader)
+        for row in verdicts:
+            yield f'{label}={name},topic="{row.topic}",partition="{row.partition}"', row
+
+
+def _make_verdict_metrics(prefix: str, label: str, readers: Judged, figures: Mapping[str, Figure]) -> list[Metric]:
+    def iter_samples(read: Figure) -> Iterator[Sample]:
+        for reader, verdicts in readers:
             for row in verdicts:
-                yield f'consumergroup={name},topic="{row.topic}",partition="{row.partition}"', row
+                if (value := read(row)) is not None:
+                    yield {label: reader, "topic": row.topic, "partition": str(row.partition)}, value
 
-    def make_metric(name: str, read: Callable[[Verdict], float | None]) -> Metric:
-        samples = (
-            (f"{{{labels}}}", value)
-            for labels, row in iter_labelled_progress_rows()
-            if (value := read(row)) is not None
-        )
-        return make_labelled_metric(f"logeion_consumergroup_{name}", samples)
+    activities = (
+        (f'{{{labels},activity="{row.activity}"}}', 1)
+        for labels, row in _iter_labelled_rows(label, readers)
+        if row.activity not in ("caught_up", "reading")
+    )
+    metrics = [make_labelled_metric(f"{prefix}_{name}", iter_samples(read)) for name, read in figures.items()]
+    return [make_labelled_metric(f"{prefix}_activity", activities), *metrics]
 
-    def stalled_seconds(row: Verdict, *, blocked: bool) -> float | None:
-        counts = row.lag and row.history.at_transaction == blocked and not (blocked and row.progress == "no_consumer")
-        return row.history.assigned_ms / 1000 or None if counts else None
 
-    def repeated_attempt_count(row: Verdict) -> int | None:
-        return row.history.attempts if row.lag and row.history.attempts > 1 and not row.history.at_transaction else None
-
-    states = ((f'{{{labels},state="{row.progress}"}}', 1) for labels, row in iter_labelled_progress_rows())
+def progress_metrics(groups: Judged) -> list[Metric]:
+    """The metrics of these groups' verdicts."""
+    rows = _iter_labelled_rows("consumergroup", groups)
+    states = ((f'{{{labels},state="{row.progress}"}}', 1) for labels, row in rows)
     assigned: Iterator[Sample] = (
         ({"consumergroup": group, "topic": topic}, 1)
         for group, verdicts in groups
@@ -121,14 +129,13 @@ def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric
     return [
         make_labelled_metric("logeion_consumergroup_state", states),
         make_labelled_metric("logeion_consumergroup_assigned", assigned),
-        make_metric("lag_records", lambda row: row.lag),
-        make_metric("lag_seconds", lambda row: None if row.lag_ms is None else row.lag_ms / 1000),
-        make_metric("standstill_seconds", lambda row: stalled_seconds(row, blocked=False)),
-        make_metric("standstill_attempts", repeated_attempt_count),
-        make_metric("blocked_seconds", lambda row: stalled_seconds(row, blocked=True)),
-        make_metric("deleted_unread_offsets", lambda row: row.deleted_unread or None),
-        make_metric("missed_offsets", lambda row: row.history.missed or None),
+        *_make_verdict_metrics("logeion_consumergroup", "consumergroup", groups, GROUP_FIGURES),
     ]
+
+
+def queue_progress_metrics(queues: Judged) -> list[Metric]:
+    """The metrics of these queues' verdicts."""
+    return _make_verdict_metrics("logeion_queue", "group", queues, QUEUE_FIGURES)
 
 
 def queue_metrics(image: MetadataImage, backlogs: Backlogs) -> list[Metric]:

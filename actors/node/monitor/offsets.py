@@ -7,7 +7,7 @@ group index of each offsets partition, on any host, reports the groups' committe
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
@@ -32,7 +32,7 @@ from .verdicts import Offsets
 POSITIONS_S, LOGS_S = 4.0, 2.0
 # The logs that one question may have opened.
 OPENED_MAX = 200
-# The gaps in one message.
+# The gaps in one message, and the partitions with fetches.
 GAPS_MAX = 10_000
 
 
@@ -66,9 +66,13 @@ class OffsetsGathering(Component):
         return await self._add_log_offsets_and_details(offsets, None)
 
     async def gather_watched_group_offsets(self) -> Offsets:
-        """Only the groups that may need attention, and their logs."""
+        """Only the groups and queues that may need attention, and their logs."""
         offsets, image = await self._fetch_group_offsets(m.ListPositions(watched=True)), self._peers.image()
         topics = {entry[0] for group in offsets.groups for entry in group.histories}
+        if queues := [group for group in offsets.groups if group.share]:
+            entries, complete = await self.gather_queue_entries({queue.group for queue in queues})
+            offsets.queues, offsets.entries = queues, _group_by_queue(entries)
+            offsets.all_groups &= complete
         return await self._add_log_offsets_and_details(offsets, list(topics.intersection(image.topics)))
 
     async def gather_quietly(self) -> Offsets:
@@ -93,25 +97,32 @@ class OffsetsGathering(Component):
 
     async def gather_share_group_backlogs(self, *, members: bool = True) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
-        topic = self._peers.image().topic(QUEUES_TOPIC)
-        if topic is None:
+        if self._peers.image().topic(QUEUES_TOPIC) is None:
             return Backlogs()
+        listed, (entries, complete) = await asyncio.gather(
+            self._fetch_group_offsets(m.ListPositions(watched=not members)), self.gather_queue_entries()
+        )
+        queues = [group for group in listed.groups if group.share]
+        offsets = Offsets(queues=queues, entries=_group_by_queue(entries), at_ms=listed.at_ms)
+        if members:
+            await self._add_log_offsets_and_details(offsets, list({entry.topic_id for entry in entries}))
+        return Backlogs(
+            entries=entries,
+            members={queue.group: queue.members for queue in queues},
+            complete=listed.all_groups and complete,
+            offsets=offsets,
+        )
+
+    async def gather_queue_entries(self, among: set[str] | None = None) -> tuple[list[m.QueueEntry], bool]:
+        """The partitions of these queues or of all, and whether all stores have answered."""
+        topic, question = self._peers.image().topic(QUEUES_TOPIC), m.DescribeQueues(among=among)
 
         async def query_queue_store(state: PartitionChanged) -> m.QueuesDescribed | None:
             store = queue_store_socket_name(state.topic_id, state.partition)
-            return await self._peers.try_request(
-                state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S
-            )
+            return await self._peers.try_request(state.leader, store, question, m.QueuesDescribed, POSITIONS_S)
 
-        listed, stores = await asyncio.gather(
-            self._fetch_group_offsets(m.ListPositions(watched=not members)),
-            asyncio.gather(*map(query_queue_store, topic.partitions.values())),
-        )
-        return Backlogs(
-            entries=[entry for store in stores if store for entry in store.entries],
-            members={group.group: group.members for group in listed.groups if group.share},
-            complete=listed.all_groups and None not in stores,
-        )
+        stores = await asyncio.gather(*map(query_queue_store, topic.partitions.values() if topic else ()))
+        return [entry for store in stores if store for entry in store.entries], None not in stores
 
     async def _add_committed_offsets(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""
@@ -245,4 +256,16 @@ class OffsetsGathering(Component):
 
 
 def _merge_out_of_range_fetches(answers: Iterable[m.LogsDescribed | None]) -> m.LogsDescribed:
-    return m.LogsDescribed(logs=[], gaps=[gap for answer in answers if answer for gap in answer.gaps][:GAPS_MAX])
+    known = list(filter(None, answers))
+    gaps, fetches = (
+        [gap for answer in known for gap in answer.gaps],
+        [row for answer in known for row in answer.fetches],
+    )
+    return m.LogsDescribed(logs=[], gaps=gaps[:GAPS_MAX], fetches=fetches[:GAPS_MAX])
+
+
+def _group_by_queue(entries: Iterable[m.QueueEntry]) -> dict[str, list[m.QueueEntry]]:
+    grouped: dict[str, list[m.QueueEntry]] = defaultdict(list)
+    for entry in entries:
+        grouped[entry.group].append(entry)
+    return grouped

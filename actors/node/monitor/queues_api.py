@@ -11,18 +11,22 @@ import msgspec
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
+from logeion.progress.findings import find_queue_problems
+from logeion.progress.verdict import Totals, Verdict, sum_progress
 
 from ... import messages as m
 from ...metadata.image import MetadataImage
 from ...rules.queue_settings import QueueSettings
 from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Permissions
+from .attention_api import finding_to_json
 from .offset_samples import Backlogs
 from .queries import LARGEST, Listing, Named
 from .service import Monitor
 from .user_rights import UserRights
+from .verdicts import assess_queue_progress, redact_verdicts_for_user
 
 
-class QueueRow(msgspec.Struct, frozen=True, gc=False):
+class QueueRow(Totals, gc=False):
     """One share group. ``waiting`` and ``locked`` are null while an actor that knows them does not answer.
 
     All figures are null if the group reads a topic that the user may not describe. Then it is ``hidden``.
@@ -38,6 +42,9 @@ class QueueRow(msgspec.Struct, frozen=True, gc=False):
     dead: int | None
     deleted: int | None
     hidden: bool = False
+    # The jobs that were ever finished in any way, and the share of the recent ones that died.
+    finished: int | None = None
+    dead_share: float | None = None
 
 
 class QueuesApi:
@@ -62,9 +69,13 @@ class QueuesApi:
         entries: dict[str, list[m.QueueEntry]] = defaultdict(list, {group: [] for group in backlogs.members})
         await map_in_time_slices(lambda entry: entries[entry.group].append(entry), backlogs.entries)
         groups = [group for group in entries if rights.allows(DESCRIBE, GROUP, group)]
-        rows = await map_in_time_slices(
-            lambda name: _queue_row(image, name, backlogs.members.get(name, 0), entries[name], rights), groups
-        )
+        known = {queue.group: queue for queue in backlogs.offsets.queues}
+
+        def build_row(name: str) -> QueueRow:
+            verdicts = assess_queue_progress(image, backlogs.offsets, known.get(name, m.GroupPositions(name, 0, {})))
+            return _queue_row(image, name, backlogs.members.get(name, 0), entries[name], verdicts, rights)
+
+        rows = await map_in_time_slices(build_row, groups)
         rows.sort(key=lambda row: (row.hidden, row.waiting is not None, -(row.waiting or 0), row.name))
         return {row.name: row for row in rows}
 
@@ -76,7 +87,7 @@ class QueuesApi:
         query = call.parse_query(Listing)
         backlogs, rows, at_ms = await self._visible_queues(self._users.permissions_for(call))
         await wait_for_time_slice()
-        found = [row for name, row in rows.items() if query.matches(name)]
+        found = [row for name, row in rows.items() if query.matches(name, row.progress)]
         largest = heapq.nlargest(LARGEST, (row for row in found if row.waiting), key=attrgetter("waiting"))
         page = {**query.paginate(found), "largest": [{"name": row.name, "waiting": row.waiting} for row in largest]}
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
@@ -93,18 +104,25 @@ class QueuesApi:
         image = self._monitor.node_state.image
         entries = _visible_entries(image, [entry for entry in backlogs.entries if entry.group == query.name], rights)
         entries.sort(key=lambda entry: (-entry.waiting, image.topics[entry.topic_id].name, entry.partition))
-        partitions = await map_in_time_slices(
-            lambda entry: {
-                **msgspec.structs.asdict(_queue_row(image, image.topics[entry.topic_id].name, 0, [entry], rights)),
-                "partition": entry.partition,
-                "start": entry.start,
-            },
-            entries,
-        )
+        known = (queue for queue in backlogs.offsets.queues if queue.group == query.name)
+        judged = assess_queue_progress(image, backlogs.offsets, next(known, m.GroupPositions(query.name, 0, {})))
+        verdicts = {(row.topic, row.partition): row for row in redact_verdicts_for_user(judged, rights).verdicts}
+
+        def partition_row(entry: m.QueueEntry) -> dict[str, object]:
+            name = image.topics[entry.topic_id].name
+            row = _queue_row(image, name, 0, [entry], [verdicts[name, entry.partition]], rights)
+            return {**msgspec.structs.asdict(row), "partition": entry.partition, "start": entry.start}
+
+        partitions = await map_in_time_slices(partition_row, entries)
+        findings = find_queue_problems(query.name, list(verdicts.values()), described=True)
         letters = QueueSettings.from_configs(image.config_overrides("group", query.name)).dead_letter_topic
         sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
         may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
-        queue = {**msgspec.structs.asdict(rows[query.name]), "may": may}
+        queue = {
+            **msgspec.structs.asdict(rows[query.name]),
+            "may": may,
+            "attention": list(map(finding_to_json, findings)),
+        }
         return {**queue, **query.paginate(partitions), "complete": backlogs.complete, "at_ms": at_ms}
 
 
@@ -114,7 +132,12 @@ def _visible_entries(image: MetadataImage, entries: list[m.QueueEntry], rights: 
 
 
 def _queue_row(
-    image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Permissions
+    image: MetadataImage,
+    name: str,
+    members: int,
+    entries: list[m.QueueEntry],
+    verdicts: list[Verdict],
+    rights: Permissions,
 ) -> QueueRow:
     known, entries = sum(entry.topic_id in image.topics for entry in entries), _visible_entries(image, entries, rights)
     topics = sorted({image.topics[entry.topic_id].name for entry in entries})
@@ -132,4 +155,7 @@ def _queue_row(
         archiving=sum(entry.archiving for entry in entries),
         dead=sum(entry.dead for entry in entries),
         deleted=None if -1 in deleted else sum(deleted),
+        finished=None if any(entry.end < 0 for entry in entries) else sum(entry.end - entry.lag for entry in entries),
+        dead_share=next((row.history.dead_share for row in verdicts), None),
+        **msgspec.structs.asdict(sum_progress(verdicts)),
     )

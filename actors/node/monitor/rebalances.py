@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from logeion.console.shapes import Event
+from logeion.progress.facts import COMMAND_CLIENT
+from logeion.progress.findings import Finding, build_command_args
+from logeion.progress.states import ATTEMPTS
+from logeion.progress.verdict import format_age
 
 from ... import messages as m
 
@@ -16,6 +21,8 @@ ANY_TOPIC = "*"
 # The log lines of each group and cause in a period.
 LINES, PERIOD_MS = 5, 60_000
 COUNTED_MAX = 10_000
+# A client's departures count for this time. The finding ends sooner, once the client has stayed for ``SETTLED_MS``.
+REBALANCES_MS, SETTLED_MS = 1_200_000, 420_000
 
 _TEXTS: dict[m.Cause, str] = {
     "joined": "{client} has joined",
@@ -89,3 +96,28 @@ class LineLimit:
         if skipped := self._skipped.pop(key, 0):
             return replace(event, text=f"{event.text} (not logged before this line: {skipped} of the same cause)")
         return event
+
+
+def find_rebalance_loops(events: Iterable[Event], now_ms: int) -> Iterator[Finding]:
+    """A finding for each group in which one client keeps leaving and returning. The events come oldest first.
+
+    Only the departure of a member that has joined after the last counted departure counts. So a deploy of many members
+    with one client id counts once.
+    """
+    departures: dict[tuple[str, ...], list[Event]] = defaultdict(list)
+    returned: dict[tuple[str, ...], set[str]] = defaultdict(set)
+    for event in events:
+        cause, member = event.fields["cause"], str(event.fields["member"])
+        client = tuple(str(event.fields[key]) for key in ("group", "client", "host"))
+        if cause == "joined" and event.fields["client"] != COMMAND_CLIENT:
+            returned[client].add(member)
+        elif cause in ("left", "expired", "late") and (member in returned[client] or not departures[client]):
+            departures[client].append(event)
+            returned[client].clear()
+    repeated = (found for found in departures.values() if len(found) >= ATTEMPTS)
+    recent = sorted((found for found in repeated if now_ms - found[-1].at_ms < SETTLED_MS), key=len)
+    for group, found in {str(found[0].fields["group"]): found for found in recent}.items():
+        how_often = f"{len(found)} times in {format_age(now_ms - found[0].at_ms)}"
+        detail = f"One client has dropped out {how_often}. Last: {found[-1].text.partition(' rebalances: ')[2]}."
+        command = build_command_args("group describe", group)
+        yield Finding("rebalancing", "warning", group, f"Group {group} keeps rebalancing", detail, command)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from logeion.console.progress import Member
+from msgspec.structs import replace
 
-from ...messages import Assignee, GroupPositions
+from logeion.progress.facts import Bounds, Member
+
+from ...messages import Assignee, GroupPositions, LogEnds, QueueEntry
 from ...metadata.image import Key, MetadataImage
 
 
@@ -27,5 +29,15 @@ def members_by_partition(assignees: Iterable[Assignee], image: MetadataImage) ->
     for assignee in assignees:
         for name, partitions in assignee.topics.items():
             if topic := image.topic(name) if assignee.by_name else image.topic_by_id(name):
-                owners |= {(topic.topic_id, n): assignee.member for n in partitions if n in topic.partitions}
+                numbers = topic.partitions if assignee.is_worker else partitions
+                owners |= {(topic.topic_id, n): assignee.member for n in numbers if n in topic.partitions}
     return owners
+
+
+def queue_position(entry: QueueEntry, log: LogEnds | None) -> tuple[Bounds | None, int | None]:
+    """A queue's partition as a group's: the log, and an offset whose lag is the jobs that wait or are locked."""
+    if log is None or min(entry.end, entry.waiting, entry.deleted) < 0:
+        return None, None
+    trailing = min(log.trailing, entry.waiting) if log.end == entry.end else 0
+    done = entry.end - entry.waiting - entry.locked
+    return replace(log.bounds, start=min(log.start, done), end=entry.end, trailing=trailing), done

@@ -15,10 +15,10 @@ from logeion.cli.actors.tree_lines import format_actor_problems, format_fault_li
 from logeion.cli.kit.common import format_count, format_size
 from logeion.cli.kit.findings import format_findings
 from logeion.cli.kit.screen import Picture, align_columns, escaped_text_cell
-from logeion.console.attention import Finding
 from logeion.console.jobs import Figures, Job
-from logeion.console.progress import format_age, format_state
 from logeion.console.steering import NodeTree, Tree
+from logeion.progress.findings import Finding
+from logeion.progress.verdict import format_age, format_state
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
 
 Answer = dict[str, Any]

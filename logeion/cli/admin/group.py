@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from logeion.client.admin.groups import GroupInfo, GroupListing
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
-    from logeion.console.progress import Totals, Verdict
+    from logeion.progress.verdict import Totals, Verdict
 
 WATCH_S = 2.0
 # A narrower terminal has no room for member ids. Host and client name the member, too.
@@ -78,7 +78,7 @@ def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
 
 
 def _group_to_dict(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) -> dict[str, object]:
-    from logeion.console.progress import sum_progress
+    from logeion.progress.verdict import sum_progress
 
     return {
         "group": info.group,
@@ -102,7 +102,7 @@ def _progress_fields(verdict: Verdict | Totals) -> dict[str, object]:
 
 def _print_progress_table(columns: list[str], lines: Sequence[tuple[Sequence[object], Verdict | Totals]]) -> None:
     """Prints a table whose lines end with their verdicts."""
-    from logeion.console.progress import format_age, format_state
+    from logeion.progress.verdict import format_age, format_state
 
     def format_age_and_state(verdict: Verdict | Totals) -> tuple[str | None, str]:
         deleted = f", {verdict.deleted_unread} deleted unread" if verdict.deleted_unread else ""
@@ -125,7 +125,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 
     from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
-    from logeion.console.attention import find_group_problems
+    from logeion.progress.findings import find_group_problems
 
     info, rows = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
     node = NodeHistory(bootstrap, timeout_s)
@@ -176,7 +176,7 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
     from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
     from logeion.cli.admin.lag import fetch_all_groups_lag
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
-    from logeion.console.progress import sum_progress
+    from logeion.progress.verdict import sum_progress
 
     async def fetch_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
         return [await rows_of(cluster, name) for name in names] or await fetch_all_groups_lag(cluster)

@@ -14,8 +14,9 @@ from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
-from logeion.console.progress import NO_HISTORY, GroupVerdicts, Member, assess_progress
 from logeion.console.shapes import Event
+from logeion.progress.facts import Member
+from logeion.progress.verdict import NO_HISTORY, GroupVerdicts, adopt_dated_figures, assess_progress
 from logeion.wire.receipts import is_receipt_group
 
 T = TypeVar("T")
@@ -76,11 +77,11 @@ def _find_reachable_node(nodes: list[AdminNode]) -> AdminNode | None:
 
 
 def with_failed_partition_rows(rows: list[Row], known: GroupVerdicts | None) -> list[Row]:
-    """Also the partitions whose members failed before their first commit. Only the node knows those."""
+    """Also the partitions that wait for the group without a commit and a member. Only the node knows those."""
     listed = {(row.topic, row.partition) for row in rows}
     failed = []
     for row in known.partitions if known else ():
-        if row.standstill_ms and row.committed is None and (row.topic, row.partition) not in listed:
+        if row.committed is None and (row.topic, row.partition) not in listed:
             trailing = (row.end or 0) - (row.position or 0) - (row.lag or 0)
             failed.append(Row(row.topic, row.partition, None, row.end, None, None, None, row.position, trailing))
     return sorted(rows + failed, key=lambda row: (row.topic, row.partition))
@@ -101,10 +102,11 @@ def assess_partition_progress(info: GroupInfo, rows: list[Row], known: GroupVerd
             row.topic, row.partition, row.committed, row.log_bounds, member, history, unassigned=unassigned
         )
         if nodes and verdict.lag:
-            verdict.lag_ms, verdict.transaction = nodes.lag_ms, nodes.transaction
+            verdict = adopt_dated_figures(verdict, nodes)
         elif known is None and verdict.progress == "working":
-            verdict.progress = "unknown"  # one look cannot tell work from a standstill
+            verdict.progress = verdict.activity = "unknown"  # one look cannot tell work from a standstill
         if is_receipt_group(info.group):
             verdict.progress, verdict.lag_ms, verdict.deleted_unread = "caught_up", 0, 0
+            verdict.activity = "caught_up"
         verdicts.append(verdict)
     return GroupVerdicts(info.group, verdicts, known.absent_ms if known else 0)

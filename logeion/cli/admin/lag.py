@@ -15,11 +15,11 @@ from logeion.client.admin.places import offsets_for_timestamp
 from logeion.client.admin.probe import fetch_record_end_offsets
 from logeion.client.consumer.consumer import EARLIEST, LATEST
 from logeion.client.positions import TopicPartition
-from logeion.console.progress import Bounds
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
 )
+from logeion.progress.facts import Bounds
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster

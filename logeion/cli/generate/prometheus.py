@@ -8,6 +8,8 @@ from collections.abc import Sequence
 
 import click
 
+from logeion.cli.generate.reader_alerts import READER_ALERTS
+
 RULES_FILE = "logeion-rules.yml"
 # The labels that tell the targets of one job apart. The Prometheus Operator adds the second.
 TARGET_LABELS = "instance, pod"
@@ -27,27 +29,6 @@ _NODE, _FILE = "{{ $labels.instance }}", "{{ $labels.file }}"
 _DAYS_LEFT = "(logeion_certificate_expiry_timestamp_seconds - time()) / 86400"
 _FAILED_LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
 _MIRROR = "Run: logeion mirror describe {{ $labels.mirror }}"
-_GROUP, _PARTITION = "Group {{ $labels.consumergroup }}", "{{ $labels.topic }}-{{ $labels.partition }}"
-_DESCRIBE = "Run: logeion group describe {{ $labels.consumergroup }}"
-_OURS, _KAFKAS = "logeion_consumergroup", "kafka_consumergroup"
-_NO_MEMBERS = f"on (job, instance, consumergroup) {_KAFKAS}_members == 0"
-_SAME_ALERT = f"ignoring ({TARGET_LABELS}, alertname, alertstate, severity)"
-_STUCK = (
-    f"({_OURS}_standstill_seconds > 90 or {_OURS}_standstill_attempts >= 3) and {_OURS}_lag_records > 1 "
-    # A new group that begins at the end of a quiet topic has nothing to commit.
-    f"and ({_KAFKAS}_current_offset or delta({_OURS}_lag_records[1d]) > 0) "
-    # A new coordinator does not know that the last member was stuck, so the alert remembers it.
-    f"or {_KAFKAS}_lag > 1 and changes({_KAFKAS}_current_offset[6m]) == 0 and {_NO_MEMBERS} "
-    f'and {_SAME_ALERT} max_over_time(ALERTS{{alertname="LogeionGroupStuck"}}[5m])'
-)
-_ABSENT = (
-    f"(count_over_time({_OURS}_assigned[1d]) > on (job, instance) group_left sum_over_time(up[1d]) / 2 "
-    f"and {_KAFKAS}_lag_sum > min_over_time({_KAFKAS}_lag_sum[1h]) "
-    # A long outage must not turn a service into a group that is usually absent.
-    f"or {_KAFKAS}_lag_sum "
-    f'and {_SAME_ALERT} max_over_time(ALERTS{{alertname="LogeionGroupAbsent",alertstate="firing"}}[30m])) '
-    f"and {_KAFKAS}_lag_sum > 0 and {_NO_MEMBERS}"
-)
 
 # By severity: the alert, its condition, how long the condition must hold, and what a person is told.
 # An alert whose text names no node is about the cluster: it fires once, however many nodes report its condition.
@@ -124,27 +105,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "1m",
             "A hanging transaction blocks read_committed consumers. Run: logeion cluster health",
         ),
-        ("GroupStuck", _STUCK, "8m", f"{_GROUP} commits nothing in {_PARTITION}. {_DESCRIBE}"),
-        ("GroupAbsent", _ABSENT, "5m", f"{_GROUP} usually has members, but has none, and records wait. {_DESCRIBE}"),
-        (
-            "GroupBlocked",
-            f"{_OURS}_blocked_seconds > 90",
-            "5m",
-            f"{_GROUP} waits for an open transaction in {_PARTITION}. {_DESCRIBE}",
-        ),
-        (
-            "GroupMissedRecords",
-            f"sum without (partition) ({_OURS}_missed_offsets) > 0",
-            "0m",
-            f"{_GROUP} has lost unread records of {{{{ $labels.topic }}}} to retention or a trim. {_DESCRIBE}",
-        ),
-        (
-            "QueueMissedJobs",
-            "sum without (partition) (increase(logeion_queue_deleted_records_total[1h])) > 0",
-            "0m",
-            "Queue {{ $labels.group }} has lost undone jobs to retention or a trim. "
-            "Run: logeion queue describe {{ $labels.group }}",
-        ),
+        *READER_ALERTS,
         (
             "MirrorFails",
             'sum without (state) (logeion_mirror_partitions{state=~"retrying|starting|unknown"}) '

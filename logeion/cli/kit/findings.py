@@ -9,7 +9,7 @@ from rich.text import Text
 
 from logeion.cli.kit.screen import escaped_text_cell
 from logeion.cli.kit.terminal import escape_to_single_line
-from logeion.console.attention import Finding, format_command
+from logeion.progress.findings import Finding, format_command
 
 WIDTH_MIN = 20
 

@@ -1,0 +1,329 @@
+"""What needs an operator's attention, in sentences, each with the command to run next. Pure."""
+
+from __future__ import annotations
+
+import math
+import shlex
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from .facts import Member
+from .states import ACTIVITY_RANKS
+from .verdict import STUCK_MS, Verdict, format_age
+
+# A partition is hot if it gets this many times the records of an average other partition, and at least ``HOT_MIN``.
+HOT_FACTOR, HOT_MIN = 4, 50
+# A reader that falls behind is shown from this age on.
+FALLING_AGE_MS = 60_000
+# The share of dead jobs that is shown.
+DEAD_SHARE = 0.25
+# The most partitions in one command.
+NAMED_MAX = 20
+
+Level = Literal["error", "warning"]
+
+
+class Finding(msgspec.Struct, frozen=True, gc=False):
+    """One problem. ``name`` is the group or queue, and ``command`` has the words that follow ``logeion``."""
+
+    kind: str
+    level: Level
+    name: str
+    title: str
+    detail: str
+    command: list[str]
+    reader: Literal["group", "queue"] = "group"
+    # The records that it concerns, and the time until they may be deleted if they are at risk.
+    records: int = 0
+    time_left_ms: int | None = None
+
+
+def sort_by_urgency(findings: Iterable[Finding]) -> list[Finding]:
+    """First the losses that can still be prevented, by their time left. Then errors and warnings, by their records."""
+
+    def rank(finding: Finding) -> tuple[float, bool, int, str]:
+        left_ms = math.inf if finding.time_left_ms is None else finding.time_left_ms
+        return left_ms, finding.level != "error", -finding.records, finding.name
+
+    return sorted(findings, key=rank)
+
+
+def format_command(words: Sequence[str], options: Sequence[str] = ()) -> str:
+    """The line for a shell, with further options."""
+    at = words.index("--") if "--" in words else len(words)
+    return shlex.join(["logeion", *words[:at], *options, *words[at:]])
+
+
+def build_command_args(verb: str, name: str, *options: str) -> list[str]:
+    """Clients choose names, and a name must not become an option."""
+    return [*verb.split(), *options, "--", name] if name.startswith("-") else [*verb.split(), name, *options]
+
+
+class _Reader(NamedTuple):
+    """``described``: its description is on the screen already, so the next command goes further."""
+
+    kind: Literal["group", "queue"]
+    name: str
+    described: bool
+
+    def report(
+        self, kind: str, level: Level, title: str, detail: str, records: int, further: Sequence[str] = ()
+    ) -> Finding:
+        command = list(further) if self.described else build_command_args(f"{self.kind} describe", self.name)
+        title = f"{self.kind.title()} {self.name} {title}"
+        return Finding(kind, level, self.name, title, detail, command, self.kind, records)
+
+    @property
+    def consumer(self) -> str:
+        return "worker" if self.kind == "queue" else "consumer"
+
+    def format_lag(self, rows: Sequence[Verdict]) -> str:
+        return _format_lag(rows, "job" if self.kind == "queue" else "record")
+
+
+def find_group_problems(group: str, verdicts: Sequence[Verdict], absent_ms: int, *, described: bool) -> list[Finding]:
+    """The findings of a group. ``absent_ms`` stands in for the histories' figure, which release 0.4.0 lacks."""
+    reader, hot = _Reader("group", group, described), list(_find_hot_partitions(group, verdicts))
+    finders = (_find_risk, _find_blocking_transaction, _find_missed_offsets, _find_skipped_records, _find_overshoot)
+    found = [finding for find in finders for finding in find(reader, verdicts)]
+    causes = list(_find_standstill(reader, verdicts)) or _find_absence(reader, verdicts, absent_ms)
+    return sort_by_urgency([*found, *causes, *(hot or _find_falling_behind(reader, verdicts))])
+
+
+def find_queue_problems(queue: str, verdicts: Sequence[Verdict], *, described: bool) -> list[Finding]:
+    """The findings of a queue."""
+    reader = _Reader("queue", queue, described)
+    finders = (_find_risk, _find_falling_behind, _find_idle_queue, _find_lost_jobs)
+    return sort_by_urgency(finding for find in finders for finding in find(reader, verdicts))
+
+
+# Harm
+
+
+def _find_risk(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    if rows := sorted((row for row in verdicts if row.at_risk), key=lambda row: row.time_left_ms or 0):
+        first, left_ms = rows[0], rows[0].time_left_ms or 0
+        title = f"may lose unread records {f'in {format_age(left_ms)}' if left_ms else 'at any moment'}"
+        age = f", which are {format_age(first.lag_ms)} old" if first.lag_ms else ""
+        limit = "retention.ms" if first.limit == "time" else "retention.bytes"
+        cause = _RISK_CAUSES.get(first.progress) or _RISK_CAUSES.get(first.trend or "", "It reads too slowly")
+        detail = (
+            f"{limit} will delete the oldest of {_format_partitions(rows)}{age}. {cause}. {reader.format_lag(rows)} "
+            f"Raise {limit} to gain time."
+        )
+        further = build_command_args("topic config", first.topic)
+        finding = reader.report("at_risk", "error", title, detail, _sum_lags(rows), further)
+        yield msgspec.structs.replace(finding, time_left_ms=left_ms)
+
+
+_RISK_CAUSES = {
+    "no_consumer": "Nobody reads them",
+    "stuck": "It is stuck",
+    "blocked": "A transaction blocks it",
+    "falling_behind": "It falls further behind",
+}
+
+
+def _find_falling_behind(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    rows = [row for row in verdicts if row.activity == "reading" and row.history.falling_ms >= STUCK_MS]
+    rows.sort(key=lambda row: -(row.lag_ms or 0))
+    if rows and (age_ms := rows[0].lag_ms or 0) >= FALLING_AGE_MS:
+        detail = (
+            f"For {format_age(rows[0].history.falling_ms)}, more has arrived in {_format_partitions(rows)} than it has "
+            f"read. {reader.format_lag(rows)} It needs more or faster {reader.consumer}s."
+        )
+        title = f"is {format_age(age_ms)} behind, and falls further behind"
+        yield reader.report("falling_behind", "warning", title, detail, _sum_lags(rows))
+
+
+def _find_missed_offsets(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    if rows := [row for row in verdicts if row.history.missed or (reader.described and row.deleted_unread)]:
+        total = sum(max(row.history.missed, row.deleted_unread or 0) for row in rows)
+        detail = f"Retention or a trim has deleted unread records of {_format_partitions(rows)}."
+        title, further = (
+            f"has missed {_format_count(total, 'offset')}",
+            build_command_args("topic config", rows[0].topic),
+        )
+        yield reader.report("deleted_unread", "error", title, detail, total, further)
+
+
+def _find_skipped_records(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    rows = sorted((row for row in verdicts if row.skipped), key=lambda row: -row.skipped)
+    if not rows:
+        return
+    total = sum(row.skipped for row in rows)
+    deleted = sum(min(row.skipped, max(0, (row.start or 0) - row.history.skipped_from)) for row in rows)
+    cure = f"{total - deleted:,} still exist. Stop the group's consumers, and reset it to read them."
+    detail = f"Its client's auto.offset.reset has jumped over waiting records of {_format_partitions(rows)}. "
+    detail += cure if deleted < total else "They are deleted by now."
+    finding = reader.report("skipped", "error", f"has skipped {_format_count(total, 'record')}", detail, total)
+    yield (
+        msgspec.structs.replace(finding, command=_build_reset_command(reader.name, rows))
+        if deleted < total
+        else finding
+    )
+
+
+def _build_reset_command(group: str, rows: Sequence[Verdict]) -> list[str]:
+    """One command has one target. After it has run, the finding names the next."""
+    if oldest := [row for row in rows if row.history.skipped_from <= (row.start or 0)]:
+        rows, target = oldest[:NAMED_MAX], ["--to-earliest"]
+    else:
+        rows, target = rows[:1], ["--to-offset", str(rows[0].history.skipped_from)]
+    return build_command_args("group reset", group, *(f"--topic={row.topic}:{row.partition}" for row in rows), *target)
+
+
+def _find_overshoot(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    if rows := [row for row in verdicts if row.activity == "beyond_end"]:
+        first = rows[0]
+        detail = (
+            f"It has committed {_format_position(rows)}, but that log ends at {first.end}. A consumer would begin "
+            "where its auto.offset.reset says. Reset the group to the offset that it should have."
+        )
+        further = build_command_args(
+            "group reset", reader.name, f"--topic={first.topic}:{first.partition}", "--to-earliest"
+        )
+        yield reader.report("beyond_end", "error", "stands beyond the end of a log", detail, first.end or 0, further)
+
+
+# Causes
+
+
+def _list_standing(verdicts: Sequence[Verdict], *, blocked: bool) -> list[Verdict]:
+    rows = [row for row in verdicts if row.standstill_ms and (row.progress == "blocked") == blocked]
+    return sorted(rows, key=lambda row: (ACTIVITY_RANKS[row.activity], -row.standstill_ms))
+
+
+def _find_standstill(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    if rows := _list_standing(verdicts, blocked=False):
+        first = rows[0]
+        record = build_command_args(
+            "consume", first.topic, "-p", str(first.partition), "--from", str(first.position), "-n", "1"
+        )
+        title = f"has been stuck for {format_age(max(row.standstill_ms for row in rows))}"
+        may_be_idle = first.committed is None and first.activity == "standing"
+        further = build_command_args("group members", reader.name) if first.history.awaited else record
+        detail = f"{_explain_standstill(rows)} {_format_lag(rows)}"
+        yield reader.report("stuck", "warning" if may_be_idle else "error", title, detail, _sum_lags(rows), further)
+
+
+def _explain_standstill(rows: Sequence[Verdict]) -> str:
+    first = rows[0]
+    who, place = _format_member(first.member or first.history.last_member), _format_position(rows)
+    match first.activity:
+        case "holding_rebalance" | "awaiting_rebalance":
+            awaited = " and ".join(map(_format_member, first.history.awaited)) or "a member"
+            return f"A rebalance waits for {awaited} to rejoin. The other members cannot read meanwhile."
+        case "failing":
+            tries = f"{first.history.attempts} consumers in a row have stopped at {place}"
+            return f"{tries}, perhaps at a bad record. The last one was {who}."
+        case "left_stuck":
+            return f"Its consumer, {who}, stood at {place}, and has left."
+        case "paused":
+            return f"Its consumer, {who}, stands at {place}. It has paused that partition, and fetches only others."
+    if first.committed is None:
+        return f"Its consumer, {who}, has never committed in {_format_partitions(rows)}."
+    return f"Its consumer, {who}, stands at {place}."
+
+
+def _find_absence(reader: _Reader, verdicts: Sequence[Verdict], group_absent_ms: int = 0) -> list[Finding]:
+    def get_absent_ms(row: Verdict) -> int:
+        return group_absent_ms if row.history.activity is None and row.history.last_member else row.history.absent_ms
+
+    rows = [row for row in verdicts if row.lag and row.progress == "no_consumer" and get_absent_ms(row) >= STUCK_MS]
+    if not rows:
+        return []
+    first, who = rows[0], reader.consumer
+    others = any(row.member and row.topic != first.topic for row in verdicts)
+    title = f"has had no {who}{f' of {first.topic}' * others} for {format_age(get_absent_ms(first))}"
+    last = f"The last one was {_format_member(member)}. " if (member := first.history.last_member) else ""
+    detail = f"Nobody reads {_format_partitions(rows)}. {last}{reader.format_lag(rows)}"
+    return [reader.report(f"no_{who}", "warning", title, detail, _sum_lags(rows))]
+
+
+def _find_blocking_transaction(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    if rows := _list_standing(verdicts, blocked=True):
+        name = rows[0].transaction
+        cause = f"The transaction {name!r}" if name else "A transaction"
+        detail = f"{cause} is still open, and holds the group at {_format_position(rows)}. {_format_lag(rows)}"
+        title = f"has been blocked for {format_age(rows[0].standstill_ms)}"
+        command = build_command_args("transaction describe", name) if name else ["transaction", "ls", "--hanging"]
+        yield reader._replace(described=True).report("blocked", "error", title, detail, _sum_lags(rows), command)
+
+
+def _find_idle_queue(reader: _Reader, verdicts: Sequence[Verdict]) -> list[Finding]:
+    rows = _list_standing(verdicts, blocked=False)
+    if not rows:
+        return _find_absence(reader, verdicts)
+    cause = {"failing": "Its workers keep ending", "left_stuck": "Its workers hung, and have left"}
+    detail = (
+        f"{cause.get(rows[0].activity, 'It has workers, but they hang or take long')}. The oldest job is at "
+        f"{_format_position(rows)}. {reader.format_lag(rows)}"
+    )
+    title = f"has finished no job for {format_age(rows[0].standstill_ms)}"
+    return [reader.report("no_progress", "error", title, detail, _sum_lags(rows))]
+
+
+def _find_lost_jobs(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    if (share := max((row.history.dead_share or 0 for row in verdicts), default=0)) >= DEAD_SHARE:
+        title = f"gives up {share:.0%} of its jobs".replace("%", " %")
+        detail = (
+            "Its workers reject them, or their attempts run out. Look at the workers' logs, or at the dead letters."
+        )
+        yield reader.report("jobs_die", "error", title, detail, _sum_lags(verdicts))
+    if rows := [row for row in verdicts if row.history.missed]:
+        yield report_deleted_jobs(reader.name, rows[0].topic, sum(row.history.missed for row in rows))
+
+
+def report_deleted_jobs(queue: str, topic: str, count: int) -> Finding:
+    """The finding of a queue that has lost jobs."""
+    detail = f"Retention or a trim has deleted undone jobs of {topic}."
+    return _Reader("queue", queue, False).report("deleted_jobs", "error", "has missed jobs", detail, count)
+
+
+def _find_hot_partitions(group: str, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+    topics: dict[str, list[Verdict]] = defaultdict(list)
+    for row in verdicts:
+        topics[row.topic].append(row)
+    for topic, rows in topics.items():
+        hot = max(rows, key=lambda row: row.history.arrivals)
+        most, total = hot.history.arrivals, sum(row.history.arrivals for row in rows)
+        is_hot = len(rows) > 1 and most >= max(HOT_MIN, HOT_FACTOR * (total - most) / (len(rows) - 1))
+        if is_hot and hot.progress == "working" and hot.history.behind and (hot.lag_ms or 0) >= STUCK_MS:
+            title = f"Group {group} is {format_age(hot.lag_ms or 0)} behind in a hot partition"
+            share = f"{topic}-{hot.partition} gets {100 * most // total} % of the topic's new records"
+            detail = f"{share}. {_format_lag([hot])} Look at the newest keys."
+            command = build_command_args(
+                "consume", topic, "-p", str(hot.partition), "--from", "-20", "-n", "20", "--format", "%k\\n"
+            )
+            yield Finding("hot_partition", "warning", group, title, detail, command, records=hot.lag or 0)
+
+
+def _format_member(member: Member | None) -> str:
+    return f"client {member.client_id!r} at {member.host}" if member else "an unknown client"
+
+
+def _format_partitions(rows: Sequence[Verdict]) -> str:
+    more = f" (and {_format_count(len(rows) - 1, 'more partition')})" if len(rows) > 1 else ""
+    return f"{rows[0].topic}-{rows[0].partition}{more}"
+
+
+def _format_position(rows: Sequence[Verdict]) -> str:
+    return f"offset {rows[0].position} of {_format_partitions(rows)}"
+
+
+def _sum_lags(rows: Sequence[Verdict]) -> int:
+    return sum(row.lag or 0 for row in rows)
+
+
+def _format_lag(rows: Sequence[Verdict], noun: str = "record") -> str:
+    lag = _sum_lags(rows)
+    words = f"1 {noun} waits." if lag == 1 else f"{lag:,} {noun}s wait."
+    return f"At most {words}" if any(row.compacted for row in rows) else words
+
+
+def _format_count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'s' * (number != 1)}"

@@ -1,0 +1,323 @@
+"""One partition of a reader: its offsets, its standstill, and the event that each sample gives it. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from .facts import Bounds, Fetch, Gap, Member, Reading
+from .habits import CommitInterval
+from .losses import Losses
+from .states import ATTEMPTS, LEFT_STUCK_S, NEW_RUN_S, STUCK_S, Activity, Event, apply_event
+
+# A member may fetch this long before a sample shows it. Gateways keep refused fetches for ``FETCHES_S``.
+SLACK_S, FETCHES_S = 5.0, 120.0
+# After this standstill, fetches and a rebalance are looked at.
+SUSPECT_S = 8.0
+
+
+class Change(NamedTuple):
+    """The offsets by which a partition has changed since the last sample."""
+
+    arrived: int = 0
+    # Negative if the reader went back.
+    read: int = 0
+    missed: int = 0
+    skipped: int = 0
+
+
+class Context(NamedTuple):
+    """What a partition's event depends on in the reader's other partitions."""
+
+    interval: CommitInterval
+    has_commits: bool
+    # The members that have just committed in a backlog, with the seconds since they fetched there (inf if unknown).
+    busy: dict[Member | None, float]
+    # The members that a rebalance has waited for unusually long.
+    awaited: Sequence[Member]
+
+
+class _Arrival(NamedTuple):
+    """A member has got a partition without a commit at ``at``, and its first fetch has not been seen yet."""
+
+    member: Member
+    at: float
+    expected: int | None
+
+
+class PartitionWatch:
+    """Each sample calls ``update_offsets``, then ``update_consumer``, and then ``apply_sample_event``."""
+
+    def __init__(self, committed: int | None, *, assigned: bool = False, by_command: bool = False) -> None:
+        self.state: Activity = "caught_up"
+        self.committed = committed
+        # Where the consumer has begun without committing that, as after its reset policy.
+        self.began: int | None = None
+        self.log: Bounds | None = None
+        self.lag = 0
+        self.arrivals = 0.0
+        self.read_to = 0
+        self.losses = Losses()
+        self.member: Member | None = None
+        self.fetch: Fetch | None = None
+        self.assigned, self.is_read_by_command = assigned, by_command
+        # Whether the members commit here without an assignment, as processors do for their further inputs.
+        self.is_indirect = False
+        self.at_transaction = False
+        self.standstill_at: float | None = None
+        self.assigned_s = 0.0
+        self.attempts = 0
+        self.consumer_at = self.moved_at = self.rewound_at = -math.inf
+        self.rewound = 0
+        self.was_behind = False
+        # The end of the records at ``_goal_at``. A new goal is set when the reader reaches this one.
+        self._goal, self._goal_at = 0, math.inf
+        self._member_at = self._beyond_at = self._sampled_at = -math.inf
+        self._standalone_until = self._unassigned_commit_at = -math.inf
+        self._arrival: _Arrival | None = None
+        self._deleted, self._poll_s = 0, math.inf
+        self._saw_transaction = self._is_new_run = False
+
+    @property
+    def position(self) -> int | None:
+        """The offset of the next record to read, if it is known."""
+        return self.committed if self.began is None else self.began
+
+    def is_behind(self, interval: CommitInterval, now: float) -> bool:
+        """Whether records have lately waited twice as long for their commit as is usual."""
+        return self.lag > 0 and (self.was_behind or now - self._goal_at >= 2 * interval.usual_s)
+
+    def is_standalone(self, now: float) -> bool:
+        """Whether a consumer keeps committing here without being a member."""
+        return now < self._standalone_until
+
+    def has_consumer(self, now: float) -> bool:
+        """Whether anybody reads here now."""
+        return self.assigned or self.is_indirect or self.is_standalone(now)
+
+    def wants_fetches(self, start: int) -> bool:
+        """Whether the next sample, in which the log begins at ``start``, needs the fetches and the gaps."""
+        is_overtaken = self.position is not None and max(self.position, self.read_to) < start
+        return is_overtaken or self._arrival is not None or (self.assigned and self.was_behind) or self.is_suspect
+
+    @property
+    def can_lose_records(self) -> bool:
+        """Whether retention has deleted unread records, or may do so."""
+        log = self.log
+        is_limited = log is not None and max(log.retention_ms, log.capacity) >= 0
+        return (is_limited and self.lag > 0) or self.losses.missed(self._sampled_at) > 0
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether a member's standstill has lasted long enough to look for a cause."""
+        return self.assigned and self.assigned_s >= SUSPECT_S
+
+    # Offsets
+
+    def update_offsets(self, reading: Reading, log: Bounds, context: Context, now: float) -> Change:
+        """Take over the reader's offset and the log's ends."""
+        before, earlier_log = self.position, self.log or log
+        if reading.jobs is None:
+            missed, skipped = self._count_losses(reading, log, context, now)
+        else:
+            missed, skipped = self._count_deleted_jobs(reading.jobs.deleted, now), 0
+        if reading.committed != self.committed:
+            self.committed, self.began = reading.committed, None
+        offset = log.start if self.position is None else self.position
+        read = 0 if before is None and self.committed is None else offset - (log.start if before is None else before)
+        arrived = max(0, log.end - earlier_log.end)
+        self.arrivals = self.arrivals * math.exp((self._sampled_at - now) / 60) + arrived
+        self.log, self.lag = log, log.lag(offset)
+        self._update_marks(offset, log, context.interval, now)
+        # A leader tells of no transaction during a disk job, so one such sample ends nothing.
+        self.at_transaction = reading.at_transaction or (self._saw_transaction and not read)
+        self._saw_transaction = reading.at_transaction
+        if reading.jobs is not None:
+            return Change(arrived, max(0, read - missed), missed)
+        if read < 0 and self.committed is not None:
+            self.rewound, self.rewound_at, self.was_behind = -read, now, False
+            self.losses.record_reset(offset, log.start)
+        return Change(arrived, read, missed, skipped)
+
+    def _update_marks(self, offset: int, log: Bounds, interval: CommitInterval, now: float) -> None:
+        is_late = now - self._goal_at >= 2 * interval.usual_s
+        if offset >= self._goal or self._goal_at == math.inf or not self.lag:
+            self.was_behind = False
+            self._goal, self._goal_at = log.end - log.trailing, now if self.lag else math.inf
+        self.was_behind = self.lag > 0 and (self.was_behind or is_late)
+        if offset >= log.start:
+            self.read_to = log.end if not self.lag and offset < log.end else 0
+            self.losses.record_going_on(now)
+        if offset <= log.end or self._sampled_at == -math.inf:
+            self._beyond_at = now
+
+    def _count_deleted_jobs(self, deleted: int, now: float) -> int:
+        known, self._deleted = self._deleted, max(deleted, self._deleted)
+        return 0 if self.log is None else self.losses.record_deleted(known, deleted, now)
+
+    def _count_losses(self, reading: Reading, log: Bounds, context: Context, now: float) -> tuple[int, int]:
+        missed, skipped = 0, self._follow_first_fetch(reading.fetches, log, context, now)
+        for gap in reading.gaps:
+            if self._has_passed(gap, reading, now):
+                deleted, passed = self.losses.record_gap(gap, self.read_to, log.start, now)
+                missed, skipped = missed + deleted, skipped + passed
+                self.began = gap.resumed if gap.resumed > log.start else self.began
+        position = self.position if reading.committed == self.committed else reading.committed
+        if position is not None and self._has_nothing_fetched(reading, context.interval, now):
+            first = max(position, self.read_to)
+            # One offset that was deleted before the first sample may have been a marker.
+            if self.log is None and log.start - first == 1:
+                self.losses.missed_to = log.start
+            missed += self.losses.record_deleted(first, log.start, now)
+        return missed, skipped
+
+    def _has_passed(self, gap: Gap, reading: Reading, now: float) -> bool:
+        """Whether the refused fetch was this reader's, and it has gone on behind the deleted offsets."""
+        if self.position is None or gap.offset < self.position:
+            return False
+        members = [member for member in (reading.member, self.member if self.assigned else None) if member]
+        if any(gap.client_id == member.client_id for member in members):
+            return max(gap.resumed, reading.committed or 0) >= gap.start
+        is_own = not members and (gap.offset == self.committed or self.has_consumer(now))
+        return is_own and (reading.committed or 0) >= max(gap.start, gap.resumed)
+
+    def _has_nothing_fetched(self, reading: Reading, interval: CommitInterval, now: float) -> bool:
+        """Whether deleted records are lost. A working consumer may have them in its memory."""
+        if not self.has_consumer(now):
+            return not self.is_read_by_command
+        is_idle = reading.committed == self.committed and now - self.moved_at >= interval.patience_s
+        return is_idle and self.is_behind(interval, now) and self.state != "not_committing"
+
+    def _follow_first_fetch(self, fetches: Sequence[Fetch], log: Bounds, context: Context, now: float) -> int:
+        """Without a commit, the member's first fetch shows where it has begun. Returns what it has skipped."""
+        if (arrival := self._arrival) is None:
+            return 0
+        firsts = {fetch.first for fetch in _of_member(fetches, arrival.member) if now - fetch.first_s >= arrival.at}
+        if len(firsts) != 1:
+            self._arrival = arrival if now - self._member_at < FETCHES_S else None
+            return 0
+        self._arrival, (first,) = None, firsts
+        self.began = first if self.committed is None else self.began
+        if arrival.expected is None or not context.has_commits or arrival.member.is_cli_consumer:
+            return 0
+        return self.losses.record_skipped(max(arrival.expected, log.start), min(first, log.end - log.trailing), now)
+
+    # Consumers
+
+    def update_consumer(self, reading: Reading, change: Change, members: int, context: Context, now: float) -> float:
+        """Take over who reads. Returns how long the records waited if the same consumer has committed, or else 0."""
+        waited_s, member = 0.0, reading.member
+        if member or reading.assigned:
+            waited_s = self._update_member(member, now)
+        elif change.read > 0 and not self.assigned and reading.jobs is None:
+            waited_s = self._record_unassigned_commit(members, context.interval, now)
+        self.moved_at = now if change.read or self._sampled_at == -math.inf else self.moved_at
+        self.assigned, self.is_indirect = reading.assigned, self.is_indirect and members > 0 and not reading.assigned
+        self.consumer_at = now if member or self.has_consumer(now) else self.consumer_at
+        self.fetch, self._poll_s = _tell_apart(reading.fetches, member), reading.poll_s if member else self._poll_s
+        self._sampled_at = now
+        return waited_s if change.read > 0 else 0.0
+
+    def _update_member(self, member: Member | None, now: float) -> float:
+        is_new = member is not None and member != self.member
+        self._is_new_run = now - self.consumer_at > NEW_RUN_S and not self.assigned
+        if self.standstill_at is not None:
+            self.assigned_s += min(now - self._sampled_at, STUCK_S if self.assigned else SLACK_S)
+            self.attempts += is_new
+        if member is not None and is_new:
+            if self.committed is None:
+                since = self._sampled_at - SLACK_S if self.member or self.began is not None else -math.inf
+                self._arrival = _Arrival(member, since, self.began)
+            self.member, self._member_at, self.is_read_by_command = member, now, member.is_cli_consumer
+        return 0.0 if is_new else self.assigned_s
+
+    def _record_unassigned_commit(self, members: int, interval: CommitInterval, now: float) -> float:
+        """One commit alone may be an operator's reset."""
+        pause_s = now - self._unassigned_commit_at
+        self._unassigned_commit_at, self.is_indirect = now, members > 0
+        if pause_s < interval.patience_s:
+            self._standalone_until = now + interval.patience_s
+        return pause_s if pause_s < NEW_RUN_S and not members else 0.0
+
+    # The state
+
+    def apply_sample_event(self, reading: Reading, change: Change, context: Context, now: float) -> None:
+        """Go to the next state."""
+        event = self._find_progress(reading, change, context, now) or self._find_cause(reading, context, now)
+        self.state, ends = apply_event(self.state, event)
+        if ends:
+            self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
+        if self.state == "reading" and self.standstill_at is None and (reading.member or reading.assigned):
+            self.standstill_at, self.attempts = now, 1
+        self._is_new_run = False
+
+    def _find_progress(self, reading: Reading, change: Change, context: Context, now: float) -> Event | None:
+        """The event that ends the standstill, if any."""
+        if now - self._beyond_at >= STUCK_S:
+            return "overshot"
+        if not self.lag:
+            return "drained"
+        if not (reading.member or self.has_consumer(now)):
+            return None
+        if change.read or not (reading.member or reading.assigned) or self._waits_its_turn(context):
+            return "advanced"
+        if self._polls_without_commits(reading, context, now):
+            return "polled"
+        if self.state == "behind_transaction" and not self.at_transaction:
+            return "unblocked"
+        return "began" if self._is_new_run and self.state == "away" else None
+
+    def _waits_its_turn(self, context: Context) -> bool:
+        """Clients work through one partition's backlog while their other partitions wait."""
+        return self.member in context.busy and not self.at_transaction and not self._is_passed_over(context)
+
+    def _is_passed_over(self, context: Context) -> bool:
+        """Whether the member has fetched its backlog long after it last asked for the records that wait here."""
+        if self.fetch is None or self.log is None or not self.log.lag(self.fetch.last):
+            return False
+        return self.fetch.last_s > context.busy.get(self.member, math.inf) + SUSPECT_S
+
+    def _polls_without_commits(self, reading: Reading, context: Context, now: float) -> bool:
+        """A client that hangs leaves after its poll interval. One that repeats a record fetches no further."""
+        is_proven = self.state == "not_committing" and self._member_at < now
+        has_outlasted = min(self.assigned_s, now - self._member_at) > 1.1 * self._poll_s + 2
+        if self.committed is not None or not reading.assigned or not (is_proven or has_outlasted):
+            return False
+        if self.fetch is None:
+            return not context.has_commits or not self.arrivals
+        return not context.has_commits and self.fetch.last > self.fetch.first
+
+    def _find_cause(self, reading: Reading, context: Context, now: float) -> Event:
+        """The event of a standstill that goes on."""
+        patience_s = context.interval.patience_s
+        is_loop = self.attempts >= ATTEMPTS and now - (self.standstill_at or 0) >= STUCK_S and not self.at_transaction
+        if not (reading.member or reading.assigned):
+            return self._find_departure(is_loop, patience_s if context.has_commits else 0.9 * self._poll_s)
+        if self.assigned_s < patience_s and not is_loop:
+            return "waited"
+        if context.awaited:
+            return "stayed_out" if self.member in context.awaited else "held_up"
+        if self.at_transaction:
+            return "blocked"
+        if is_loop:
+            return "crashed"
+        return "passed_over" if self._is_passed_over(context) else "stalled"
+
+    def _find_departure(self, is_loop: bool, patience_s: float) -> Event:
+        if self.member is None or self.is_read_by_command:
+            return "left"
+        if is_loop:
+            return "crashed"
+        return "gave_up" if self.assigned_s >= max(LEFT_STUCK_S, patience_s) else "left"
+
+
+def _of_member(fetches: Sequence[Fetch], member: Member) -> list[Fetch]:
+    return [fetch for fetch in fetches if (fetch.client_id, fetch.host) == (member.client_id, member.host)]
+
+
+def _tell_apart(fetches: Sequence[Fetch], member: Member | None) -> Fetch | None:
+    """The member's connection, unless another one with its client id and host has fetched in the same time."""
+    if member is None or not (own := sorted(_of_member(fetches, member), key=lambda fetch: fetch.last_s)):
+        return None
+    return own[0] if len(own) == 1 or own[1].last_s >= own[0].first_s else None
