@@ -250,7 +250,7 @@ def _find_blocking_transaction(reader: _Reader, verdicts: Sequence[Verdict]) -> 
         cause = f"The transaction {name!r}" if name else "A transaction"
         detail = f"{cause} is still open, and holds the group at {_format_position(rows)}. {_format_lag(rows)}"
         title = f"has been blocked for {format_age(rows[0].standstill_ms)}"
-        command = build_command_args("transaction describe", name) if name else ["transaction", "ls", "--hanging"]
+        command = build_command_args("transaction describe", name) if name else ["transaction", "ls", "--open"]
         yield reader._replace(described=True).report("blocked", "error", title, detail, _sum_lags(rows), command)
 
 
