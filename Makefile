@@ -170,8 +170,8 @@ tools: install ## fetch foreign clients and brokers into .tools/ and compile the
 ##@ Simulators and faults
 
 WORLDS := $(addprefix sim-,cluster transaction queue mirror tiering)
-.PHONY: sim $(WORLDS) sim-group sim-consumer sim-raft sim-planted
-sim: $(WORLDS) sim-group sim-consumer sim-raft sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -consumer, -raft, -planted
+.PHONY: sim $(WORLDS) sim-group sim-consumer sim-raft sim-readers sim-planted
+sim: $(WORLDS) sim-group sim-consumer sim-raft sim-readers sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -consumer, -raft, -planted
 
 $(WORLDS): sim-%: install
 	$(PY) -m tests.sim.$*_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep --go-on
@@ -184,6 +184,10 @@ sim-consumer: install
 
 sim-raft: install
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)
+
+READERS ?= 1000
+sim-readers: install ## READERS=1000 consumers and queues from SEED=0 on: a warning before each loss, and no false alarm
+	$(PY) -m tests.sim.reader_world --start $(SEED) --seeds $(READERS)
 
 sim-planted: install
 	$(PY) -m tests.sim.planted --jobs 2

@@ -1,0 +1,1 @@
+"""The parts of ``reader_world``."""

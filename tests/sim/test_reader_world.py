@@ -1,0 +1,42 @@
+"""A small run of the simulation of readers, and bugs that it must find. `make sim-readers` is the whole run."""
+
+import pytest
+from msgspec.structs import replace
+
+from logeion.progress import facts, verdict
+from tests.sim.reader_world import find_violation, run_seed
+from tests.sim.readers import lives
+from tests.sim.readers.lives import LIVES
+
+pytestmark = pytest.mark.plain_build
+
+
+def judge(seeds):
+    return (violation for seed in seeds if (violation := find_violation(seed, run_seed(seed))))
+
+
+def seeds_of(tell, rounds=10):
+    return [seed for seed in range(rounds * len(LIVES)) if LIVES[seed % len(LIVES)].tell is tell]
+
+
+def test_a_few_readers_are_warned_of_their_losses_and_raise_no_false_alarm():
+    assert not list(judge(range(0, len(LIVES), 7)))
+
+
+@pytest.mark.second_tier
+def test_each_life_is_judged_rightly():
+    assert not list(judge(seed for seed in range(len(LIVES)) if seed % 7))
+
+
+@pytest.mark.second_tier
+def test_it_finds_a_judgement_that_forgets_the_retention_by_size(monkeypatch):
+    real = verdict.find_deletions
+    monkeypatch.setattr(verdict, "find_deletions", lambda log, *more: real(replace(log, capacity=-1), *more))
+    assert "no warning before the loss" in next(judge(seeds_of(lives.a_nightly_job_that_no_longer_runs)))
+
+
+@pytest.mark.second_tier
+def test_it_finds_a_lag_that_counts_transaction_markers(monkeypatch):
+    real = facts.Bounds.lag
+    monkeypatch.setattr(facts.Bounds, "lag", lambda log, offset: real(replace(log, trailing=0), offset))
+    assert "false alarm" in next(judge(seeds_of(lives.a_lag_of_only_transaction_markers)))
