@@ -86,8 +86,9 @@ def split_into_kafka_records(record: GroupRecord) -> list[Part]:
             return _consumer_group_to_kafka(group, consumer)
         case MemberKey(group, member_id), MemberValue() as member:
             return _consumer_member_to_kafka(kafka.OfMember(group, member_id), member)
-        case GroupKey(group), ShareValue(group_epoch, topics):
-            return [Part(kafka.OfGroup(group), kafka.ShareGroupMetadata(group_epoch), msgspec.msgpack.encode(topics))]
+        case GroupKey(group), ShareValue(group_epoch, topics, tenure):
+            head = kafka.ShareGroupMetadata(group_epoch, tenure=msgspec.msgpack.encode(tenure) if tenure else None)
+            return [Part(kafka.OfGroup(group), head, msgspec.msgpack.encode(topics))]
         case MemberKey(group, member_id), ShareMemberValue() as worker:
             return [_share_member_to_kafka(kafka.OfMember(group, member_id), worker)]
     return []
@@ -106,7 +107,8 @@ def merge_kafka_records(parts: Sequence[Part]) -> Value | None:
             first_partitions=parts[0].first_partitions,
         )
     if type(first) is kafka.ShareGroupMetadata:
-        return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]))
+        tenure = msgspec.msgpack.decode(first.tenure, type=Tenure) if first.tenure else None
+        return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]), tenure)
     if type(first) is kafka.ShareMemberMetadata:
         return _share_member_from_kafka(first, parts[0].extra)
     of = {type(part.value): part for part in parts}

@@ -147,6 +147,8 @@ class ShareGroupMetadata(Struct):
 
     epoch: Int32
     metadata_hash: Int64 = 0
+    # Logeion's own, as msgpack. The header has no room for it that 0.4.0 would pass over, but all readers skip tags.
+    tenure: Annotated[Bytes | None, Tagged(10_000)] = None
 
 
 AnyKey = OfGroup | OfMember | OfPartition

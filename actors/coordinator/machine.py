@@ -135,11 +135,15 @@ class GroupMachine:
         return step if isinstance(request, m.CommitOffsets) else self._add_tenure(step, now)
 
     def _add_tenure(self, step: Step, now: Now) -> Step:
-        """Note in the group's own record, under either protocol, since when it has members or has none."""
+        """Note in the group's own record, under each protocol, since when it has members or has none."""
+        group, had_members = self.membership, self._tenure is not None and not self._tenure.left_ms
+        if step.records and isinstance(group, ShareGroup) and bool(group.members) != had_members:
+            # A worker that comes or goes changes only its own record.
+            step.records.append(GroupRecord(GroupKey(self.group), ShareValue(group.group_epoch, group.topics)))
         for at, record in enumerate(step.records):
             if self.membership is None:
                 self._tenure = None
-            elif isinstance(record.value, (ClassicValue, ConsumerValue)):
+            elif isinstance(record.value, (ClassicValue, ConsumerValue, ShareValue)):
                 clients = (member.client_id for member in self.membership.members.values())
                 self._tenure = update_tenure(self._tenure, clients, now.wall_ms)
                 step.records[at] = GroupRecord(record.key, replace(record.value, tenure=self._tenure))
@@ -287,7 +291,7 @@ class GroupMachine:
                 assert_never(record.key)
 
     def _replay_group(self, value: object) -> None:
-        self._tenure = value.tenure if isinstance(value, (ClassicValue, ConsumerValue)) else None
+        self._tenure = value.tenure if isinstance(value, (ClassicValue, ConsumerValue, ShareValue)) else None
         match value:
             case None:
                 self.membership = None

@@ -134,11 +134,12 @@ class MemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="m", omit_defau
     """Whether this static member has left for a while; older releases take it for one that is there."""
 
 
-class ShareValue(msgspec.Struct, frozen=True, tag="s", gc=False):
+class ShareValue(msgspec.Struct, frozen=True, tag="s", omit_defaults=True, gc=False):
     """A share group's epoch, and the topics in which it may have state: (id, partition count) by name."""
 
     group_epoch: int
     topics: dict[str, tuple[str, int]]
+    tenure: Tenure | None = None
 
 
 class ShareMemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="w", omit_defaults=True, gc=False):

@@ -33,7 +33,8 @@ def describe_past(records: Iterable[GroupRecord], now_ms: int) -> Past:
         elif isinstance(record.value, (ClassicValue, ConsumerValue)):
             head = record.value
         elif isinstance(record.value, ShareValue):
-            return Past(is_regular=True)
+            tenure = record.value.tenure
+            return replace(_describe_tenure(tenure, 0, now_ms) if tenure else Past(), is_regular=True, silent_s=0.0)
     if head is None or head.tenure is None:
         epoch = 0 if head is None else head.generation if isinstance(head, ClassicValue) else head.group_epoch
         used_ms = max(committed_ms, head.time_ms if head else 0)

@@ -56,7 +56,7 @@ class _Group:
     def __init__(self, reader: ReaderWatch, *, is_stored: bool) -> None:
         self.reader = reader
         # Whether it was found at the start, and not by a change.
-        self.is_stored = is_stored
+        self.is_stored = self.was_stored = is_stored
         self.is_queue = False
         self.changed = True
         # Members that were there since the last sample. One that crashes at once is gone before the next.
@@ -257,8 +257,9 @@ class GroupWatch:
 
     def _recall_past(self, name: str, watched: _Group, now: float) -> Steps[None]:
         past = yield from self._read_past(name, self._facts.now_ms)
-        if watched.is_queue and watched.is_stored:
-            past = replace(past, run_s=None)  # a queue's records have no times
+        if watched.was_stored and not past.run_s:
+            # Consumers without membership, and the releases up to 0.4.0, store no times of their runs.
+            past = replace(past, run_s=None if watched.is_queue else 0.0, hides_runs=True)
         watched.reader.begin(past, now - (self._began_at or 0.0), now)
         watched.active_at = max(watched.active_at, now - past.absent_s)
 

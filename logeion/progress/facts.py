@@ -104,9 +104,16 @@ class Past(msgspec.Struct, frozen=True, kw_only=True):
     # Whether it has run more than once, or has committed without members.
     is_regular: bool = False
     by_command: bool = False
+    # Whether it is older than the watch, and nothing is stored of its runs but the time of its last commit.
+    hides_runs: bool = False
     # The last run (None if unknown), the pause before it (None for the first run), and the time since its end.
     run_s: float | None = 0.0
     pause_s: float | None = None
     absent_s: float = 0.0
     # The time from the last commit to the end of that run.
     silent_s: float = 0.0
+
+    @property
+    def has_just_committed(self) -> bool:
+        """Whether a consumer without membership may still run, if it commits each minute and a restart took two."""
+        return self.hides_runs and self.run_s == 0 and self.absent_s < 180

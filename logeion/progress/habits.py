@@ -14,6 +14,8 @@ COMMIT_S = 5.0
 SHOWN_S = 3600.0
 # The presence counts over about two weeks. A new reader must outweigh up to half a day of its absence before.
 SPAN_MAX_S, BEFORE_MAX_S = 14 * 86_400.0, 43_200.0
+# A reader whose earlier runs are unknown must stay for this long to count as a service.
+UNKNOWN_BEFORE_S = 3600.0
 # The share of dead jobs covers this time or this number of jobs, whichever is more. Fewer deaths are no share.
 DEATHS_S, DEATHS_JOBS, DEATHS_MIN = 120.0, 100, 5
 
@@ -46,7 +48,10 @@ class Presence:
         self._span_s = self.present_s + self.pause_s
         is_old = self.present_s + past.absent_s > watched_s + STUCK_S
         self._before_s = 0.0 if past.pause_s is not None else BEFORE_MAX_S if past.run_s and is_old else watched_s
+        self._before_s += UNKNOWN_BEFORE_S + past.absent_s if past.hides_runs else 0.0
         self._began_at = now
+        # When a consumer without membership last committed, or had nothing to commit.
+        self.excused_at = -math.inf
         self.seen_at = now - past.absent_s if past.run_s != 0 else None
         # Whether it was more than a short run. Where nothing is stored, the reader may be a service.
         self.has_settled = past.run_s is None
@@ -87,7 +92,8 @@ class Presence:
             return 0.0
         is_lasting = self.is_established and self.present_s >= SHOWN_S / 2
         is_shown = is_lasting or now - self.seen_at < max(SHOWN_S, self.present_s)
-        return now - self.seen_at if is_shown and (self.has_settled or self.present_s >= STUCK_S) else 0.0
+        has_run = self.has_settled or self.present_s >= STUCK_S
+        return now - max(self.seen_at, self.excused_at) if is_shown and has_run else 0.0
 
     def returns_in_s(self, now: float) -> float:
         """The time until a job's next run is overdue; 0 if none is expected."""

@@ -236,9 +236,13 @@ class PartitionWatch:
         """One commit alone may be an operator's reset."""
         pause_s = now - self._unassigned_commit_at
         self._unassigned_commit_at, self.is_indirect = now, members > 0
-        if pause_s < interval.patience_s:
-            self._standalone_until = now + interval.patience_s
+        if pause_s < interval.patience_s or self.is_standalone(now):
+            self._standalone_until = now + max(interval.patience_s, min(1.5 * pause_s, LEFT_STUCK_S))
         return pause_s if pause_s < NEW_RUN_S and not members else 0.0
+
+    def expect_unassigned_commit(self, now: float) -> None:
+        """A consumer without membership may be here. It counts as one until its commit is late."""
+        self._standalone_until = now + LEFT_STUCK_S
 
     # The state
 

@@ -48,6 +48,9 @@ class ReaderWatch:
             key: self.partitions.get(key) or PartitionWatch(reading.committed, by_command=self.past.by_command)
             for key, reading in sample.partitions.items()
         }
+        if self.sampled_at is None and not sample.members and self.past.has_just_committed:
+            for partition in self.partitions.values():
+                partition.expect_unassigned_commit(now)
         self._awaited_at = {member: self._awaited_at.get(member, now) for member in sample.awaited}
         self._awaited = [member for member, at in self._awaited_at.items() if now - at >= SUSPECT_S]
         has_commits = any(reading.committed is not None for reading in sample.partitions.values())
@@ -111,6 +114,8 @@ class ReaderWatch:
             if partition.consumer_at == now and (change.read > 0 or not partition.is_standalone(now)):
                 presence.record_consumer(now, stayed=presence.is_here)
         presence.is_here = is_here
+        if not self.past.run_s and _commits_in_time(found):
+            presence.excused_at = now
 
     def _count_deaths(self, sample: Sample, now: float) -> None:
         jobs = {key: reading.jobs for key, reading in sample.partitions.items() if reading.jobs}
@@ -177,6 +182,13 @@ class ReaderWatch:
             history.catch_up_ms = trend.catch_up_ms(self._backlog)
         elif partition.state == "away":
             history.pace = 0.0
+
+
+def _commits_in_time(found: list[tuple[PartitionWatch, Change]]) -> bool:
+    """Whether no member was ever seen, and either a commit has come or no record waits for one."""
+    if any(partition.member for partition, _ in found):
+        return False
+    return any(change.read > 0 for _, change in found) or not any(partition.lag for partition, _ in found)
 
 
 def _to_ms(seconds: float) -> int:

@@ -194,7 +194,7 @@ class QueueStory(Story):
         super().__init__(scraped=scraped)
 
     def _list_records(self) -> list[GroupRecord]:
-        return [GroupRecord(GroupKey("g"), ShareValue(1, {}))]
+        return [GroupRecord(GroupKey("g"), ShareValue(1, {}, self._tenure))]
 
     def positions(self) -> m.GroupPositions:
         return m.GroupPositions("g", len(self.assignees), {}, True, self.assignees)
@@ -694,6 +694,32 @@ def a_consumer_without_membership_ends(story):
     story.run(10 * MINUTE)
 
 
+@expects("no_consumer")
+def a_job_without_membership_runs_while_its_coordinator_moves(story):
+    story.run(MINUTE, read=ALL)
+    story.move_coordinator()
+    story.run(15 * MINUTE, read=ALL)
+    story.run(10 * MINUTE)
+
+
+@expects()
+def a_consumer_without_membership_has_a_quiet_time(story):
+    story.run(20 * MINUTE, read=ALL)
+    story.run(10 * MINUTE, write=(0, 0))
+    story.run(20)
+    story.run(MINUTE, read=ALL)
+
+
+@expects()
+def a_consumer_without_membership_commits_each_minute_after_a_move(story):
+    story.run(MINUTE, read=ALL)
+    story.move_coordinator()
+    for _ in range(4):
+        story.run(STEP_S, read=ALL)
+        story.run(MINUTE - STEP_S)
+        assert {row.progress for row in story.verdicts} == {"working"}
+
+
 @expects("beyond_end", "GroupBeyondEnd")
 def a_commit_beyond_the_end(story):
     story.committed[0] = 10**6
@@ -776,6 +802,14 @@ def a_seek_to_the_end(story):
 def a_queue_loses_its_only_worker(story):
     story.serve(HOUR)
     story.leave()
+    story.run(10 * MINUTE)
+
+
+@expects("no_worker", "QueueNoWorker")
+def a_queue_loses_its_worker_and_then_its_coordinator(story):
+    story.serve(HOUR)
+    story.leave()
+    story.move_coordinator()
     story.run(10 * MINUTE)
 
 

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from logeion.actors import messages as m
+from logeion.actors.coordinator.stored import GroupStore, assemble_group_records
+from logeion.actors.coordinator.tenure import describe_past
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver, beat
 
@@ -113,3 +117,16 @@ def test_a_group_has_one_type() -> None:
         written = len(group.log)
         assert (group.ask(request).code, len(group.log)) == (NOT_FOUND, written), request
     assert share.answers[share.join()].code == errors.InconsistentGroupProtocolError.code
+
+
+@pytest.mark.parametrize("kafka_format", [False, True])
+def test_the_stored_records_tell_how_long_a_queue_had_workers(kafka_format: bool) -> None:
+    group, store = Driver(), GroupStore()
+    store.kafka_format = kafka_format
+    for epoch, wait_s in ((0, 5), (-1, 30), (0, 7), (-1, 2)):
+        group.ask(work("a", epoch, "t"))
+        group.wait(wait_s)
+        group = group.reborn()
+    newest = {stored.key: stored for record in group.log for stored in store.encode_changes(record)}
+    past = describe_past(assemble_group_records(newest.values()), group.now().wall_ms)
+    assert (past.pause_s, past.run_s, past.absent_s, past.silent_s) == (30, 7, 2, 0)

@@ -105,7 +105,7 @@ class Node:
         yield None
         reader = self._reader
         if reader.is_queue:
-            return describe_past([GroupRecord(GroupKey(NAME), ShareValue(1, {}))], now_ms)
+            return describe_past([GroupRecord(GroupKey(NAME), ShareValue(1, {}, reader.tenure))], now_ms)
         records = []
         if reader.committed_at is not None:
             offset = OffsetValue(offset=0, commit_time_ms=to_wall_ms(reader.committed_at))

@@ -81,7 +81,7 @@ class Reader:
         self.reset(behind_s)
         if ran_s:
             self.committed_at = 0.0
-            if self.kind == GROUP:
+            if self.kind != STANDALONE:
                 self.tenure = Tenure(to_wall_ms(-ran_s), pause_ms=-1 if pause_s is None else round(pause_s * 1000))
             self.start()
         else:
