@@ -25,22 +25,6 @@ Activity = Literal[
 ]
 ACTIVITY_RANKS: dict[str, int] = {state: rank for rank, state in enumerate(get_args(Activity))}
 
-MEANINGS: dict[Activity, str] = {
-    "beyond_end": "The committed offset lies beyond the log's end, so the group will miss the records up to it.",
-    "holding_rebalance": "The partition's member has not rejoined, and the whole group waits for it.",
-    "failing": "Three consumers in a row have stopped at the same record.",
-    "standing": "Records wait, and the member has not committed for longer than is usual for it.",
-    "paused": "Records wait, and the member no longer fetches this partition, although it fetches others.",
-    "left_stuck": "The member stood still for 90 s, and then left.",
-    "awaiting_rebalance": "The member waits for a rebalance that another member holds up.",
-    "behind_transaction": "The next record belongs to a transaction that is still open.",
-    "away": "Records wait, and no consumer has the partition.",
-    "unknown": "The leader does not answer, or you may not see the members.",
-    "not_committing": "The member polls, but the group has never committed, so its lag says nothing.",
-    "reading": "Records wait, and a consumer works on them.",
-    "caught_up": "No record waits.",
-}
-
 # The states that the field ``progress`` calls stuck while a member has the partition.
 STUCK: frozenset[Activity] = frozenset({"holding_rebalance", "failing", "standing", "paused", "awaiting_rebalance"})
 

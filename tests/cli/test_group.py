@@ -36,9 +36,9 @@ def test_a_group_is_listed_described_watched_reset_and_deleted(bootstrap: str, t
     try:
         until(lambda: len(member.records) == 10, PATIENCE_S, member.story())
         member.commit()
-        assert as_json(bootstrap, "group", "ls") == [
-            {"group": "billing", "kind": "classic", "state": "Stable", "protocol_type": "consumer"}
-        ]
+        (listed,) = as_json(bootstrap, "group", "ls")
+        expected = {"group": "billing", "kind": "classic", "state": "Stable", "protocol_type": "consumer"}
+        assert listed.items() >= (expected | {"activity": "caught_up", "at_risk": False}).items()
         described = as_json(bootstrap, "group", "describe", "billing")
         assert (described["state"], described["members"], described["lag"]) == ("Stable", 1, 0)
         assert described["partitions"][0]["committed"] == 10 and described["partitions"][0]["host"] == "/127.0.0.1"

@@ -47,7 +47,7 @@ def test_hidden_figures_are_unknown(users: Users, page: Page) -> None:
     for name, offsets in (("open", ours), ("mixed", ours | secret), ("closed", secret)):
         users.admin.commit_group_offsets(f"{name}-group", offsets)
         users.admin.reset_queue(f"{name}-queue", offsets)
-    http, tiles = users.log_in("ana"), page.locator(".tiles dd")
+    http, tiles = users.log_in("ana"), page.locator(".tiles dd:not(.remark)")
     for kind, figure in (("group", "lag"), ("queue", "waiting")):
         expected = {f"open-{kind}": 1, f"mixed-{kind}": None, f"closed-{kind}": None}
 
@@ -61,12 +61,12 @@ def test_hidden_figures_are_unknown(users: Users, page: Page) -> None:
         expect(tiles.first).to_have_text("\N{EN DASH}")
         expect(row(page, "ours-0").locator("b")).to_have_text("1")
     visit(page, "queue?name=closed-queue")
-    expect(tiles).to_have_text(["\N{EN DASH}"] * 5)
+    expect(tiles).to_have_text(["\N{EN DASH}"] * 4)
     expect(page.locator("main")).to_contain_text("none of its partitions")
     with users.root.consume("secret", group="mixed-group", enable_auto_commit=False) as consumer:
         assert consumer.poll(WITHIN_S)
         visit(page, "group?name=mixed-group")
-        expect(tiles.nth(2)).to_have_text("\N{EN DASH}")
+        expect(page.locator("main")).to_contain_text("You may not see the members.")
         expect(row(page, "ours-0")).to_contain_text("unknown")
     visit(page, "")
     expect(page.locator("main")).to_contain_text("only the topics that you may describe")

@@ -203,6 +203,14 @@ def test_one_click_on_the_overview_shows_the_member_and_its_offset(users):
         finding.get_by_role("link").click()
         expect(row(page, "orders-0")).to_contain_text(re.compile(f"stuck for.*{re.escape(MARKUP)} at 127.0.0.1"))
         photograph("group")
+        visit(page, "group?name=stats")
+        expect(page.locator(".tiles")).to_contain_text(re.compile("More arrives than it reads.*Time left7 days"))
+        expect(page.locator(".chart").last.locator(".legend")).to_have_text(
+            [re.compile(r"arrived\d"), re.compile(r"committed\d")]
+        )
+        visit(page, "groups?match=blocked")
+        expect(page.locator("tbody td:first-child")).to_have_text(["ledger"])
+        expect(page.locator("#health")).to_have_text(re.compile(r"^\d+ findings$"))
         visit(page, "groups")
         expect(row(page, "mailer")).to_contain_text("30 deleted unread")
         photograph("groups")

@@ -52,9 +52,19 @@ def test_findings_come_first_stay_text_and_leave_room_for_the_rest():
     rows = [row | {"command": ["group", "describe", "--", name]}] * 30
     full = OVERVIEW | {"nodes": [{"node": 2, "state": "running", "disk_full": True}]}
     text = shown(Top(["-b", "h:1"]), 0, {"t": 1}, overview=full, attention={"rows": rows, "total": 40})
-    assert text.startswith("NEEDS ATTENTION (5 of 41)\n! The disk of node 2 is full\nnext: logeion cluster health -b")
+    assert text.startswith("NEEDS ATTENTION (2 of 41); `logeion top --once -b h:1` has more\n! The disk of node 2 is")
     assert "next: logeion group describe -b h:1 -- '-x\\x1b[2J; rm'" in text and "\x1b" not in text
     assert "TOPIC" in text and text.count("\n") < 20
+
+
+def test_with_25_findings_the_first_keep_their_causes_and_the_others_are_named():
+    rows = [
+        {"kind": "stuck", "level": "error", "name": f"g{n}", "title": f"T{n}", "detail": f"cause {n}", "command": ["x"]}
+        for n in range(25)
+    ]
+    text = shown(Top(), 0, {"t": 1}, attention={"rows": rows, "total": 25})
+    assert re.findall(r"! T(\d+)\ncause \1\n", text) == re.findall(r"! T(\d+)", text) == ["0", "1", "2"]
+    assert "! also g3, g4, " in text
 
 
 def test_a_queue_is_marked_without_workers_and_when_its_dead_letters_are_held():

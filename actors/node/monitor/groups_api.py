@@ -7,17 +7,19 @@ import heapq
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
+from itertools import compress
 from operator import attrgetter
 
 import msgspec
 from msgspec.structs import asdict, replace
 
 from logeion.console.access import Need
+from logeion.console.labels import WORDS, add_labels, list_state_words
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 from logeion.progress.facts import Member
 from logeion.progress.findings import find_group_problems
-from logeion.progress.verdict import RANKS, GroupVerdicts, History, Totals, Verdict, sum_progress
+from logeion.progress.verdict import GroupVerdicts, History, Totals, Verdict, sum_progress
 from logeion.wire.receipts import is_receipt_group
 
 from ... import messages as m
@@ -128,17 +130,24 @@ class GroupsApi:
 
         if query.topic:
             rows = [row for row in rows if query.topic in row.topics]
-        if query.matches_state(*RANKS):
-            await map_in_time_slices(whole_row, rows)
-        if query.match:
-            rows = [row for row in rows if query.matches(row.name, row.row.progress if row.row else "")]
+        if query.matches_state(*WORDS):
+            found = await map_in_time_slices(
+                lambda row: query.matches(row.name, *list_state_words(whole_row(row))), rows
+            )
+            rows = list(compress(rows, found))
+        elif query.match:
+            rows = [row for row in rows if query.matches(row.name)]
         largest = heapq.nlargest(LARGEST, (row for row in rows if row.lag), key=attrgetter("lag"))
         if query.sort.removeprefix("-") in ("", "rank", "name", "lag"):
             shown: Sequence[GroupRow] = await map_in_time_slices(whole_row, query.page_of(query.sort_rows(rows)))
         else:
             shown = query.page_of(query.sort_rows(await map_in_time_slices(whole_row, rows)))
         left_out = offsets.left_out if rights.allows(DESCRIBE, CLUSTER) else None
-        page = {"total": len(rows), "rows": shown, "largest": [{"name": row.name, "lag": row.lag} for row in largest]}
+        page = {
+            "total": len(rows),
+            "rows": await map_in_time_slices(add_labels, shown),
+            "largest": [{"name": row.name, "lag": row.lag} for row in largest],
+        }
         return {**page, "complete": offsets.all_groups, "left_out": left_out, "at_ms": offsets.at_ms}
 
     async def _fetch_group_with_offsets(self, name: str) -> tuple[m.GroupDescribed, Offsets]:
@@ -184,12 +193,13 @@ class GroupsApi:
         findings = list(
             map(finding_to_json, find_group_problems(query.name, verdicts, group.absent_ms, described=True))
         )
+        ends = [row.end for row in verdicts]
         owned = Counter(row.member.id for row in verdicts if row.member)
         members = [] if members_hidden else list(map(_make_member, described.members))
         verdicts.sort(key=lambda row: (not row.standstill_ms, -(row.lag or 0)))
         return {
             **query.paginate(await map_in_time_slices(_partition_row, verdicts)),
-            **asdict(Totals() if hidden else sum_progress(verdicts)),
+            **add_labels(Totals() if hidden else sum_progress(verdicts)),
             "name": query.name,
             "state": described.state,
             "type": described.group_type,
@@ -198,6 +208,7 @@ class GroupsApi:
             "hidden": hidden,
             "may": self._users.allowed_group_actions(call, query.name),
             "committed": None if hidden else sum(row.committed or 0 for row in verdicts),
+            "arrived": None if hidden or None in ends else sum(filter(None, ends)),
             "attention": findings,
             "at_ms": offsets.at_ms,
         }
@@ -269,7 +280,7 @@ def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, 
 
 
 def _partition_row(verdict: Verdict) -> dict[str, object]:
-    row = asdict(verdict)
+    row = add_labels(verdict)
     del row["history"], row["overdue_ms"]
     return row
 

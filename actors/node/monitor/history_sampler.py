@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from logeion.console.time_slices import map_in_time_slices
 from logeion.wire.mirrors import MirrorDescription
 
 from ... import messages as m
 from ...metadata.image import Key, MetadataImage, Topic
-from ...runtime.cluster.group_positions import committed_offsets_by_partition, members_by_partition
 from .history import History, Reading, Subject, pause_after
 from .mirror_figures import describe_all_mirrors, lag_if_reliable
 from .offsets import LOGS_S
 from .service import Monitor
+from .verdicts import Offsets, assess_group_progress
 
 Logs = Mapping[Key, m.LogEnds]
 
@@ -37,18 +36,16 @@ async def take_sample(monitor: Monitor) -> int:
         gathering.query_nodes(m.DescribeLogs(clients=True), LOGS_S),
         describe_all_mirrors(monitor),
     )
-    image, logs = monitor.node_state.image, offsets.logs
-    queues: dict[str, list[m.QueueEntry]] = defaultdict(list)
-    await map_in_time_slices(lambda entry: queues[entry.group].append(entry), backlogs.entries)
+    image, logs, queues = monitor.node_state.image, offsets.logs, backlogs.offsets.entries
     history.begin_sample(at_ms)
     history.add(("cluster", ""), read_traffic(nodes))
     for mirror in mirrors:
         _add(history, ("mirror", mirror.definition.name), read_mirror(mirror))
     groups = [group for group in offsets.groups if not group.share]
     await map_in_time_slices(
-        lambda group: _add(history, ("group", group.group), read_group(group, image, logs)), groups
+        lambda group: _add(history, ("group", group.group), read_group(group, image, offsets)), groups
     )
-    await map_in_time_slices(lambda name: _add(history, ("queue", name), read_queue(queues[name], image, logs)), queues)
+    await map_in_time_slices(lambda name: _add(history, ("queue", name), read_queue(queues[name], image)), queues)
     await map_in_time_slices(
         lambda topic: _add(history, ("topic", topic.name), read_topic(topic, logs)), image.topics.values()
     )
@@ -76,34 +73,28 @@ def read_topic(topic: Topic, logs: Logs) -> Reading | None:
     return Reading(counters=[sum(log.end for log in known)], parts=parts, topics=[topic.name]) if known else None
 
 
-def read_group(group: m.GroupPositions, image: MetadataImage, logs: Logs) -> Reading | None:
+def read_group(group: m.GroupPositions, image: MetadataImage, offsets: Offsets) -> Reading | None:
     """None unless the logs of all its partitions are known."""
-    committed = committed_offsets_by_partition(group, image)
-    keys = {*committed, *members_by_partition(group.assignees, image)}
-    if not keys or not all(key in logs for key in keys):
+    rows = assess_group_progress(image, offsets, group)
+    if not rows or any(row.lag is None for row in rows):
         return None
-    lag = sum(logs[key].bounds.lag(committed.get(key)) for key in keys)
-    counters = [sum(logs[key].end for key in keys), sum(committed.values())]
-    return Reading([lag], counters, hash((frozenset(keys), len(committed))), list(_name_topics(keys, image)))
+    counters = [sum(row.end or 0 for row in rows), sum(row.committed or 0 for row in rows)]
+    parts = hash(tuple((row.topic, row.partition, row.committed is None) for row in rows))
+    return Reading([sum(row.lag or 0 for row in rows)], counters, parts, list({row.topic for row in rows}))
 
 
-def read_queue(entries: Sequence[m.QueueEntry], image: MetadataImage, logs: Logs) -> Reading | None:
+def read_queue(entries: Sequence[m.QueueEntry], image: MetadataImage) -> Reading | None:
     """None unless all its partitions are counted. Dead jobs are among the finished ones."""
-    entries = [entry for entry in entries if entry.topic_id in image.topics]
-    keys = {(entry.topic_id, entry.partition) for entry in entries}
-    if not keys or not all(key in logs for key in keys) or any(entry.waiting < 0 for entry in entries):
+    rows = [entry for entry in entries if entry.topic_id in image.topics]
+    if not rows or any(row.waiting < 0 or row.end < 0 for row in rows):
         return None
-    counts = [(entry.waiting, entry.locked, entry.delayed, entry.lag, entry.deleted, entry.dead) for entry in entries]
-    *gauges, lag, deleted, dead = (sum(column) for column in zip(*counts, strict=True))
-    end = sum(logs[key].end for key in keys)
-    return Reading(gauges, [end, end - lag - deleted, dead], hash(frozenset(keys)), list(_name_topics(keys, image)))
+    counts = [(row.waiting, row.locked, row.delayed, row.end, row.end - row.lag, row.dead) for row in rows]
+    sums = [sum(column) for column in zip(*counts, strict=True)]
+    parts = hash(frozenset((row.topic_id, row.partition) for row in rows))
+    return Reading(sums[:3], sums[3:], parts, list({image.topics[row.topic_id].name for row in rows}))
 
 
 def read_mirror(mirror: MirrorDescription) -> Reading | None:
     """The sum of the known lags."""
     lags = [lag for lag in map(lag_if_reliable, mirror.partitions) if lag is not None]
     return Reading([sum(lags)]) if lags else None
-
-
-def _name_topics(keys: set[Key], image: MetadataImage) -> Iterator[str]:
-    return (image.topics[topic_id].name for topic_id in {key[0] for key in keys})

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import heapq
 from collections import defaultdict
+from itertools import compress
 from operator import attrgetter
 
 import msgspec
 
 from logeion.console.access import Need
+from logeion.console.labels import add_labels, list_state_words
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
-from logeion.progress.findings import find_queue_problems
+from logeion.progress.findings import DEAD_SHARE, find_queue_problems
 from logeion.progress.verdict import Totals, Verdict, sum_progress
 
 from ... import messages as m
@@ -45,10 +47,12 @@ class QueueRow(Totals, gc=False):
     # The jobs that were ever finished in any way, and the share of the recent ones that died.
     finished: int | None = None
     dead_share: float | None = None
+    # The sum of the logs' ends.
+    arrived: int | None = None
 
 
 class QueuesApi:
-    """The two routes. The most waiting records come first."""
+    """The two routes. Standstills, risks and dying jobs come first, and then the most waiting records."""
 
     def __init__(self, monitor: Monitor, users: UserRights) -> None:
         self._users = users
@@ -76,7 +80,9 @@ class QueuesApi:
             return _queue_row(image, name, backlogs.members.get(name, 0), entries[name], verdicts, rights)
 
         rows = await map_in_time_slices(build_row, groups)
-        rows.sort(key=lambda row: (row.hidden, row.waiting is not None, -(row.waiting or 0), row.name))
+        rows.sort(
+            key=lambda row: (row.hidden, not _is_urgent(row), row.waiting is not None, -(row.waiting or 0), row.name)
+        )
         return {row.name: row for row in rows}
 
     async def _visible_queues(self, rights: Permissions) -> tuple[Backlogs, dict[str, QueueRow], int]:
@@ -87,9 +93,17 @@ class QueuesApi:
         query = call.parse_query(Listing)
         backlogs, rows, at_ms = await self._visible_queues(self._users.permissions_for(call))
         await wait_for_time_slice()
-        found = [row for name, row in rows.items() if query.matches(name, row.progress)]
+        found = list(rows.values())
+        if query.match:
+            kept = await map_in_time_slices(lambda row: query.matches(row.name, *list_state_words(row, "queue")), found)
+            found = list(compress(found, kept))
         largest = heapq.nlargest(LARGEST, (row for row in found if row.waiting), key=attrgetter("waiting"))
-        page = {**query.paginate(found), "largest": [{"name": row.name, "waiting": row.waiting} for row in largest]}
+        shown = query.page_of(query.sort_rows(found))
+        page = {
+            "total": len(found),
+            "rows": await map_in_time_slices(lambda row: add_labels(row, "queue"), shown),
+            "largest": [{"name": row.name, "waiting": row.waiting} for row in largest],
+        }
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
 
     async def _get_queue(self, call: Call) -> object:
@@ -111,7 +125,7 @@ class QueuesApi:
         def partition_row(entry: m.QueueEntry) -> dict[str, object]:
             name = image.topics[entry.topic_id].name
             row = _queue_row(image, name, 0, [entry], [verdicts[name, entry.partition]], rights)
-            return {**msgspec.structs.asdict(row), "partition": entry.partition, "start": entry.start}
+            return {**add_labels(row, "queue"), "partition": entry.partition, "start": entry.start}
 
         partitions = await map_in_time_slices(partition_row, entries)
         findings = find_queue_problems(query.name, list(verdicts.values()), described=True)
@@ -119,11 +133,15 @@ class QueuesApi:
         sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
         may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
         queue = {
-            **msgspec.structs.asdict(rows[query.name]),
+            **add_labels(rows[query.name], "queue"),
             "may": may,
             "attention": list(map(finding_to_json, findings)),
         }
         return {**queue, **query.paginate(partitions), "complete": backlogs.complete, "at_ms": at_ms}
+
+
+def _is_urgent(row: QueueRow) -> bool:
+    return bool(row.standstill_ms or row.at_risk or (row.dead_share or 0) >= DEAD_SHARE)
 
 
 def _visible_entries(image: MetadataImage, entries: list[m.QueueEntry], rights: Permissions) -> list[m.QueueEntry]:
@@ -156,6 +174,7 @@ def _queue_row(
         dead=sum(entry.dead for entry in entries),
         deleted=None if -1 in deleted else sum(deleted),
         finished=None if any(entry.end < 0 for entry in entries) else sum(entry.end - entry.lag for entry in entries),
+        arrived=None if any(entry.end < 0 for entry in entries) else sum(entry.end for entry in entries),
         dead_share=next((row.history.dead_share for row in verdicts), None),
         **msgspec.structs.asdict(sum_progress(verdicts)),
     )

@@ -34,7 +34,7 @@ PAGE, MOST = 1000, 100
 def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None:
     """Show what needs attention, then nodes, topics, groups, queues, mirrors, programs and restarts, until q.
 
-    A group is stuck once records have waited for 30 seconds in a partition whose member commits nothing new.
+    The most urgent finding comes first. The screen has room for a few; --once prints up to 100, each with its cause.
     """
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen

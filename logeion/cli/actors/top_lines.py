@@ -16,16 +16,17 @@ from logeion.cli.kit.common import format_count, format_size
 from logeion.cli.kit.findings import format_findings
 from logeion.cli.kit.screen import Picture, align_columns, escaped_text_cell
 from logeion.console.jobs import Figures, Job
+from logeion.console.labels import Reader, label_reader
 from logeion.console.steering import NodeTree, Tree
 from logeion.progress.findings import Finding
-from logeion.progress.verdict import format_age, format_state
+from logeion.progress.verdict import format_age
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
 
 Answer = dict[str, Any]
 
 BARS = "▁▂▃▄▅▆▇█"
 CHART, SAMPLES, ROWS_MAX = 16, 40, 100
-_STYLES = {"caught_up": "green", "no_consumer": "yellow"}
+_STYLES = {"good": "green", "plain": "", "warn": "yellow", "bad": "bold red"}
 # A dead letter is written within moments, unless its topic is missing or refuses it.
 HELD_MS = 5_000
 
@@ -156,23 +157,13 @@ class Top:
         return Section(("TOPIC", ">SIZE", ">RECORDS/S", "", ""), rows, len(found))
 
     def _group_row(self, row: Answer, at_ms: int) -> list[Text]:
-        lag, state, age_ms = (
-            self._record_sample(row["name"], row, "lag", at_ms),
-            row.get("progress", ""),
-            row.get("lag_ms"),
-        )
-        standstill_ms = row.get("standstill_ms", 0)
-        remark = escaped_text_cell(
-            format_state(state, standstill_ms), "bold red" if standstill_ms else _STYLES.get(state, "")
-        )
-        if deleted := row.get("deleted_unread"):
-            remark += escaped_text_cell(f", {deleted:,} deleted unread", "red")
+        lag = self._record_sample(row["name"], row, "lag", at_ms)
         return [
             escaped_text_cell(row["name"]),
             _number_cell(row["members"]),
             _number_cell(row["lag"]),
-            escaped_text_cell(format_age(age_ms)) if age_ms else escaped_text_cell("-", "dim"),
-            remark,
+            _age_cell(row),
+            _labels_cell(row, "group"),
             _format_sparkline([sample for _, sample in lag.samples]),
         ]
 
@@ -182,9 +173,9 @@ class Top:
             waiting, held = (
                 self._record_sample(row["name"], row, key, queues["at_ms"]) for key in ("waiting", "archiving")
             )
-            remark = escaped_text_cell(
-                "no workers" if (row["waiting"] or row["delayed"]) and not row["members"] else "", "yellow"
-            )
+            remark = _labels_cell(row, "queue")
+            if "activity" not in row and (row["waiting"] or row["delayed"]) and not row["members"]:
+                remark = escaped_text_cell("no workers", "yellow")  # the node is of release 0.4.0
             if (letters := held.recent_values(HELD_MS)) and all(letters):
                 remark = escaped_text_cell("dead letters held", "bold red")
             numbers = (_number_cell(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
@@ -192,11 +183,13 @@ class Top:
                 [
                     escaped_text_cell(row["name"]),
                     *numbers,
-                    _format_sparkline([sample for _, sample in waiting.samples]),
+                    _age_cell(row),
                     remark,
+                    _format_sparkline([sample for _, sample in waiting.samples]),
                 ]
             )
-        return Section(("QUEUE", ">WORKERS", ">WAITING", ">LOCKED", ">DELAYED", ">DEAD", "", ""), rows, queues["total"])
+        heads = ("QUEUE", ">WORKERS", ">WAITING", ">LOCKED", ">DELAYED", ">DEAD", ">AGE", "STATE", "")
+        return Section(heads, rows, queues["total"])
 
     def _mirrors_section(self, mirrors: Answer) -> Section:
         rows = []
@@ -290,6 +283,14 @@ def _unhealthy_actors_section(tree: Tree) -> Section:
         for actor in found
     ]
     return Section(("ACTOR", ">NODE", ">RESTARTS", "STATE", "LAST ERROR"), rows, len(rows))
+
+
+def _age_cell(row: Answer) -> Text:
+    return escaped_text_cell(format_age(row["lag_ms"])) if row.get("lag_ms") else escaped_text_cell("-", "dim")
+
+
+def _labels_cell(row: Answer, reader: Reader) -> Text:
+    return Text(", ").join(escaped_text_cell(label.text, _STYLES[label.tone]) for label in label_reader(row, reader))
 
 
 def _number_cell(value: int | None) -> Text:

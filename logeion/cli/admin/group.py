@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -26,7 +24,7 @@ from logeion.cli.kit.common import (
     run_with_cluster_client,
     yes_option,
 )
-from logeion.cli.kit.hints import format_cli_command, given_connection_flags
+from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
 
 if TYPE_CHECKING:
@@ -34,7 +32,7 @@ if TYPE_CHECKING:
     from logeion.client.admin.groups import GroupInfo, GroupListing
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
-    from logeion.progress.verdict import Totals, Verdict
+    from logeion.progress.verdict import Verdict
 
 WATCH_S = 2.0
 # A narrower terminal has no room for member ids. Host and client name the member, too.
@@ -54,30 +52,43 @@ def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """List the groups.
 
     A group is idle after seven days without a member or a commit. If over 100 are idle, the table leaves them out.
-    JSON always has all groups, and marks the idle ones.
+    JSON always has all groups, and marks the idle ones. STATE is that of the membership. PROGRESS needs the admin HTTP.
     """
+    from logeion.cli.admin.group_progress import NodeHistory
+    from logeion.cli.admin.judgement import select_fields
     from logeion.client.admin.groups import Groups, omit_idle_if_many
+    from logeion.console.labels import format_labels
 
     async def list_groups(cluster: Cluster) -> list[GroupListing]:
         return await Groups(cluster).groups()
 
     groups = run_with_cluster_client(bootstrap, timeout_s, list_groups)
+    node = NodeHistory(bootstrap, timeout_s) if groups else None
+    judged = {name: select_fields(totals) for name, totals in node.fetch_group_totals().items()} if node else {}
+    labels = {name: format_labels(fields) for name, fields in judged.items()}
+    if node and any(group.kind == "share" for group in groups):
+        for name, row in node.fetch_queues().items():
+            judged[name] = select_fields(row, "queue")
+            labels[name] = format_labels(judged[name], "queue")
     if output == "json":
         print_json(
             [
                 {"group": group.group, "kind": group.kind, "state": group.state, "protocol_type": group.protocol_type}
                 | ({"idle": True} if group.idle else {})
+                | judged.get(group.group, {})
                 for group in groups
             ]
         )
         return
     shown = groups if show_all else omit_idle_if_many(groups)
-    print_table(["group", "kind", "state"], [(group.group, group.kind, group.state) for group in shown])
+    rows = [(group.group, group.kind, group.state, labels.get(group.group)) for group in shown]
+    print_table(["group", "kind", "state", "progress"], rows)
     if left_out := len(groups) - len(shown):
         print_err(f"{format_count(left_out, 'idle group')} are not shown: add --all")
 
 
 def _group_to_dict(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) -> dict[str, object]:
+    from logeion.cli.admin.judgement import select_fields
     from logeion.progress.verdict import sum_progress
 
     return {
@@ -87,29 +98,13 @@ def _group_to_dict(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) ->
         "assignor": info.assignor,
         "coordinator": info.coordinator,
         "members": len(info.members),
-        "lag": sum(row.lag or 0 for row in rows),
-        **_progress_fields(sum_progress(verdicts)),
+        "lag": sum(verdict.lag or 0 for verdict in verdicts),
+        **select_fields(sum_progress(verdicts)),
         "partitions": [
-            {**row._asdict(), "lag": row.lag, **_progress_fields(verdict), "transaction": verdict.transaction}
+            {**row._asdict(), "lag": verdict.lag, **select_fields(verdict), "transaction": verdict.transaction}
             for row, verdict in zip(rows, verdicts, strict=True)
         ],
     }
-
-
-def _progress_fields(verdict: Verdict | Totals) -> dict[str, object]:
-    return {name: getattr(verdict, name) for name in ("progress", "lag_ms", "standstill_ms", "deleted_unread")}
-
-
-def _print_progress_table(columns: list[str], lines: Sequence[tuple[Sequence[object], Verdict | Totals]]) -> None:
-    """Prints a table whose lines end with their verdicts."""
-    from logeion.progress.verdict import format_age, format_state
-
-    def format_age_and_state(verdict: Verdict | Totals) -> tuple[str | None, str]:
-        deleted = f", {verdict.deleted_unread} deleted unread" if verdict.deleted_unread else ""
-        age = format_age(verdict.lag_ms) if verdict.lag_ms else None
-        return age, format_state(verdict.progress, verdict.standstill_ms) + deleted
-
-    print_table([*columns, "age", "state"], [(*cells, *format_age_and_state(verdict)) for cells, verdict in lines])
 
 
 @group.command()
@@ -119,13 +114,15 @@ def _print_progress_table(columns: list[str], lines: Sequence[tuple[Sequence[obj
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show group NAME: what needs attention, each partition's offset, lag and member, and the last rebalances.
 
-    AGE is that of the oldest unread record. Ages, standstills and rebalances need the admin HTTP.
+    AGE is that of the oldest unread record. Ages, trends, standstills and rebalances need the admin HTTP.
     """
     import msgspec
 
     from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
+    from logeion.cli.admin.judgement import format_time_left, print_findings, print_judged_table
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
     from logeion.progress.findings import find_group_problems
+    from logeion.progress.verdict import sum_progress
 
     info, rows = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
     node = NodeHistory(bootstrap, timeout_s)
@@ -141,19 +138,18 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     print_out(
         f"{info.group}: {info.kind}, {info.state}, {format_count(len(info.members), 'member')}"
         + (f", {info.assignor}" if info.assignor else "")
-        + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in rows)}"
+        + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in judged.partitions)}"
+        + format_time_left(sum_progress(judged.partitions))
     )
-    if findings:
-        from logeion.cli.kit import screen
-        from logeion.cli.kit.findings import format_findings
-
-        print_out("")
-        screen.print_screen_once(partial(format_findings, findings, len(findings), given_connection_flags()))
+    print_findings(findings)
     columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
     if stdout_is_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
         columns.remove("member")
-    cells = [[getattr(row, column) for column in columns] for row in rows]
-    _print_progress_table(columns, list(zip(cells, judged.partitions, strict=True)))
+    lines = [
+        ([verdict.lag if column == "lag" else getattr(row, column) for column in columns], verdict)
+        for row, verdict in zip(rows, judged.partitions, strict=True)
+    ]
+    print_judged_table(columns, lines)
     if rebalances:
         print_out("")
         print_out("LATEST REBALANCES")
@@ -170,10 +166,12 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show how far the groups are behind. The default is all groups.
 
-    Markers and aborted records count, unless they are at the end of a partition. AGE is that of the oldest unread
-    record, and STATE that of the worst partition. Ages and standstills need the admin HTTP.
+    The lag counts offsets: also those that compaction has removed, and markers and aborted records unless they are at
+    the end of a partition. AGE is that of the oldest unread record, and STATE that of the worst partition. Ages, trends
+    and standstills need the admin HTTP.
     """
     from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
+    from logeion.cli.admin.judgement import print_judged_table, select_fields
     from logeion.cli.admin.lag import fetch_all_groups_lag
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
     from logeion.progress.verdict import sum_progress
@@ -204,10 +202,10 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
             click.clear()
         if output == "json":
             keys = ("group", "topic", "partitions", "committed", "lag")
-            print_json([dict(zip(keys, cells, strict=True)) | _progress_fields(totals) for cells, totals in lines])
+            print_json([dict(zip(keys, cells, strict=True)) | select_fields(totals) for cells, totals in lines])
         else:
             shown = [((*cells[:3], totals.lag), totals) for cells, totals in lines]
-            _print_progress_table(["group", "topic", "partitions", "lag"], shown)
+            print_judged_table(["group", "topic", "partitions", "lag"], shown)
         if not watch:
             return
         time.sleep(max(0.0, began + WATCH_S - time.monotonic()))

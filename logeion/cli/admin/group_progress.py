@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import time
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -16,7 +18,14 @@ from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
 from logeion.console.shapes import Event
 from logeion.progress.facts import Member
-from logeion.progress.verdict import NO_HISTORY, GroupVerdicts, adopt_dated_figures, assess_progress
+from logeion.progress.verdict import (
+    NO_HISTORY,
+    GroupVerdicts,
+    Totals,
+    adopt_dated_figures,
+    assess_progress,
+    sum_progress,
+)
 from logeion.wire.receipts import is_receipt_group
 
 T = TypeVar("T")
@@ -24,6 +33,7 @@ T = TypeVar("T")
 # A firewall may drop the connection to the admin port, and the command works without it.
 CONNECT_S, ANSWER_S = 2.0, 6.0
 REBALANCES_SHOWN = 6
+PAGE = 1000
 
 
 class _Verdicts(msgspec.Struct):
@@ -58,6 +68,28 @@ class NodeHistory:
         queries = [{"name": name} for name in names] or [{}]
         answers = (self._get_json("/api/progress", _Verdicts, **query) for query in queries)
         return {group.name: group for answer in answers if answer for group in answer.rows}
+
+    def fetch_group_totals(self) -> dict[str, Totals]:
+        """The node's judgement of each group that it watches."""
+        groups = self.fetch_group_progress(()).items()
+        return {name: sum_progress(group.partitions) for name, group in groups if not is_receipt_group(name)}
+
+    def fetch_queues(self) -> dict[str, dict[str, Any]]:
+        """The rows of ``/api/queues``, by name."""
+        return {row["name"]: row for page in self._list_pages("/api/queues") for row in page["rows"]}
+
+    def fetch_queue(self, name: str) -> dict[str, Any]:
+        """The answer of ``/api/queue`` with all its partitions, or an empty one."""
+        pages = list(self._list_pages("/api/queue", name=name))
+        return {**pages[0], "rows": [row for page in pages for row in page["rows"]]} if pages else {}
+
+    def _list_pages(self, path: str, **query: object) -> Iterator[dict[str, Any]]:
+        for skip in itertools.count(0, PAGE):
+            if (page := self._get_json(path, dict[str, Any], **query, skip=skip, limit=PAGE)) is None:
+                return
+            yield page
+            if skip + PAGE >= page["total"]:
+                return
 
     def fetch_rebalances(self, name: str) -> list[Event]:
         """The group's last rebalances, oldest first."""

@@ -87,7 +87,12 @@ def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def ls(output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the queues with their workers and unfinished jobs."""
+    """List the queues with their workers and unfinished jobs.
+
+    AGE is that of the oldest job that is due. AGE and PROGRESS need the admin HTTP.
+    """
+    from logeion.cli.admin.group_progress import NodeHistory
+    from logeion.cli.admin.judgement import print_judged_table, select_fields
 
     async def fetch_queue_rows(admin: Admin) -> list[dict[str, object]]:
         from logeion.cli.admin.lag import gather_in_batches
@@ -105,10 +110,13 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
         return await gather_in_batches(fetch_queue_row, list(states))
 
     rows = run_with_admin_client(bootstrap, timeout_s, fetch_queue_rows)
+    known = NodeHistory(bootstrap, timeout_s).fetch_queues() if rows else {}
+    judged = [(row, known.get(str(row["queue"]), {})) for row in rows]
     if output == "json":
-        print_json(rows)
+        print_json([row | select_fields(fields, "queue") for row, fields in judged])
     else:
-        print_table(["queue", "state", "workers", *FIGURES], [list(row.values()) for row in rows])
+        lines = [(list(row.values()), fields) for row, fields in judged]
+        print_judged_table(["queue", "state", "workers", *FIGURES], lines, "queue", "progress")
 
 
 @queue.command()
@@ -116,12 +124,17 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show queue NAME: its workers, and the unfinished jobs of each partition.
+    """Show queue NAME: what needs attention, its workers, and the unfinished jobs of each partition.
 
     "dead" counts all jobs that have ever died. A job whose dead letter cannot be written stays in the lag. "deleted"
     counts the jobs that retention or a trim has deleted undone. A count that the broker does not report within a second
-    is shown as unknown.
+    is shown as unknown. Ages, states and findings need the admin HTTP.
     """
+    import msgspec
+
+    from logeion.cli.admin.group_progress import NodeHistory
+    from logeion.cli.admin.judgement import format_time_left, print_findings, print_judged_table, select_fields
+    from logeion.progress.findings import Finding
 
     async def fetch_queue_and_backlog(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
         return await _require_queue(admin, name), await admin.queue_backlog(name)
@@ -143,12 +156,24 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             f"warning: retention or a trim has deleted {format_count(deleted, 'unfinished job')}. "
             "Give the topic a retention.ms above the longest wait of a job"
         )
+    known = NodeHistory(bootstrap, timeout_s).fetch_queue(name)
+    findings = msgspec.convert(known.get("attention", []), list[Finding])
+    partitions = {(row["name"], row["partition"]): row for row in known.get("rows", ())}
+    judged = [(row, partitions.get((row["topic"], row["partition"]), {})) for row in rows]
     if output == "json":
         about = {"queue": name, "state": info.state, "coordinator": info.coordinator}
-        print_json({**about, **_sum_backlogs(backlog.values()), "workers": workers, "partitions": rows})
+        totals = {**_sum_backlogs(backlog.values()), **select_fields(known, "queue")}
+        rows = [row | select_fields(fields, "queue") for row, fields in judged]
+        more = {"workers": workers, "partitions": rows, "attention": msgspec.to_builtins(findings)}
+        print_json(about | totals | more)
         return
-    print_out(f"{name}: {info.state}, {format_count(len(workers), 'worker')}, coordinated by node {info.coordinator}")
-    print_table(["topic", "partition", "start", *FIGURES], [list(row.values()) for row in rows])
+    print_out(
+        f"{name}: {info.state}, {format_count(len(workers), 'worker')}, coordinated by node {info.coordinator}"
+        + format_time_left(known)
+    )
+    print_findings(findings)
+    lines = [(list(row.values()), fields) for row, fields in judged]
+    print_judged_table(["topic", "partition", "start", *FIGURES], lines, "queue")
     if workers:
         print_table(["worker", "client", "host"], [list(worker.values()) for worker in workers])
 

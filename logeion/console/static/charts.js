@@ -11,6 +11,9 @@ const GAP_MS = 8_000;
 const SERIES_MAX = 1_000;
 // The node takes a sample at most this often.
 const PAST_MS = 15_000;
+const WARM_MS = 10_000;
+// All other figures of the node's history are rates.
+const LEVELS = ["lag", "waiting", "locked", "delayed"];
 
 class Series {
   points = [];
@@ -73,10 +76,12 @@ export function withPast(live, kind, name, figure) {
     past.at = now;
     get("history", { kind, name }).then((answer) => (past.answer = answer), () => (past.answer = null));
   }
-  const points = live.points.slice(Math.max(live.points.findIndex(({ value }) => value !== null), 0));
   const earlier = (past.answer?.at_ms ?? []).map((at, index) => ({ at, value: past.answer[figure][index] }));
-  const last = live.last ?? (points.length < 2 ? earlier.at(-1)?.value : null);
-  return { points: [...earlier.filter(({ at }) => !(at >= points[0]?.at)), ...points], last };
+  if (!earlier.some(({ value }) => value !== null)) return live;
+  // A page's first rates cover only moments, and would draw a spike or a dip.
+  const from = Math.max(earlier.at(-1).at, LEVELS.includes(figure) ? 0 : live.points[0]?.at + WARM_MS);
+  const points = [...earlier, ...live.points.filter(({ at }) => at > from)];
+  return { points, last: points.at(-1).value };
 }
 
 function scaleOf(lines) {

@@ -67,8 +67,9 @@ function troubleBadge(cluster) {
 
 const counted = (counter) => (seesTraffic ? withPast(series(counter), "cluster", "", counter) : series(counter));
 
-export function recordsChart() {
-  return chart("Records per second", [["produced", counted("records_in")]]);
+/** Without `lineOf`, it has only the last minutes, in which a short fault shows. */
+export function recordsChart(lineOf = series) {
+  return chart("Records per second", [["produced", lineOf("records_in")]]);
 }
 
 export function overviewPage(visit) {
@@ -90,7 +91,7 @@ export function overviewPage(visit) {
         ["Under-replicated", count(cluster.hidden ? lacking || null : lacking), lacking && "warn"],
       ),
       cluster.topics || cluster.hidden
-        ? h("div.pair", recordsChart(), chart("Bytes per second", traffic, bytes))
+        ? h("div.pair", recordsChart(counted), chart("Bytes per second", traffic, bytes))
         : card("", empty("This cluster has no topics yet. Produce a first record:", command)),
       card("Nodes", nodeTable(visit, cluster)),
       card("Latest events", eventList(events, { most: 6 }), link("All events", "events")),
@@ -121,7 +122,7 @@ function problems(cluster) {
     away.map((node) => outage(`Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
     full.map((node) => outage(`The disk of node ${node.node} is full. It refuses new records.`)),
     partitions,
-    rows.map((row) => finding(row, row.kind === "deleted_jobs" ? "queue" : "group")),
+    rows.map((row) => finding(row, row.reader)),
     total > rows.length && notice("warn", link(rest, "", { findings: "all" })),
     !complete && !late &&
       notice("plain", "The state of some groups is unknown: their node is starting or does not answer."),

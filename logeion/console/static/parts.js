@@ -106,9 +106,10 @@ export function hiddenFigures({ hidden }, kind) {
   return hidden && notice("plain", `The totals are unknown: this ${kind} reads a topic that you may not describe.`);
 }
 
-/** Large figures, each given as [label, value, tone]. */
+/** Large figures, each given as [label, value, tone, remark]. */
 export function tiles(...figures) {
-  const tile = ([label, value, tone]) => h("div.card", h("dt", label), h(`dd.${tone || ""}`, value));
+  const tile = ([label, value, tone, remark]) =>
+    h("div.card", h("dt", label), h(`dd.${tone || ""}`, value), remark && h("dd.remark", remark));
   return h("dl.tiles", { "data-key": "tiles" }, figures.map(tile));
 }
 
@@ -136,7 +137,7 @@ const sortingHead = (visit, parameter) => (column) => {
   if (!field) return plainHead(column);
   const now = visit.parameters[parameter] || "rank";
   const order = { [field]: "ascending", [`-${field}`]: "descending" }[now];
-  const descends = order ? order === "ascending" : classes.includes("number") && field !== "rank";
+  const descends = order ? order === "ascending" : classes.includes("number") && !["rank", "time_left_ms"].includes(field);
   const skip = parameter === "sort" ? "" : visit.parameters.skip;
   const sort = () => visit.change({ [parameter]: descends ? `-${field}` : field, skip });
   return h(`th.${classes}`, { scope: "col", "aria-sort": order }, button(heading, sort, "link.sort"));

@@ -5,9 +5,10 @@ import { chart, series, topChart, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
-  badge, bold, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen, notice,
-  recordsLink, tiles,
+  badge, bold, card, detail, empty, figure, finding, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen,
+  notice, recordsLink, tiles,
 } from "./parts.js";
+import { badges, outlook, ratesChart, TIMES } from "./readers.js";
 
 // A dead letter is written within moments, unless its topic is missing or refuses it.
 const HELD_MS = 5_000;
@@ -25,14 +26,7 @@ const COUNTS = [
   detail("Deleted", "deleted"),
 ];
 
-function state(queue, at) {
-  if (holdsLetters(queue, at)) return badge("dead letters held", "bad");
-  if (queue.waiting === null) return badge("unknown");
-  if (!(queue.waiting || queue.locked || queue.delayed)) {
-    return queue.deleted ? badge("empty, has lost jobs", "warn") : badge("empty", "good");
-  }
-  return queue.members !== 0 ? badge("active") : badge("no worker", "warn");
-}
+const state = (queue, at) => badges(queue, holdsLetters(queue, at) && badge("dead letters held", "bad"));
 
 export function queuesPage(visit) {
   async function draw() {
@@ -41,10 +35,11 @@ export function queuesPage(visit) {
     const waiting = (queue) => noted(queue, "waiting", list.at_ms);
     const rows = listTable(visit, list, "name", [
       ["Queue", linkTo("queue"), "name", "name"],
-      ["State", (queue) => state(queue, list.at_ms), "", "rank"],
+      ["State", (queue) => state(queue, list.at_ms), "name", "rank"],
       ["Topics", (queue) => queue.topics.join(", "), "name.wide"],
       detail("Workers", "members"),
       ...COUNTS,
+      TIMES[0],
       trend(waiting),
     ]);
     return [
@@ -53,7 +48,7 @@ export function queuesPage(visit) {
       card("", rows),
     ];
   }
-  return { filter: "Filter queues", draw };
+  return { filter: "Filter by name or state", draw };
 }
 
 export function queuePage(visit) {
@@ -65,9 +60,11 @@ export function queuePage(visit) {
     show(tools, queue.may.includes("see_letters") && letters);
     const lines = ["waiting", "locked", "delayed"]
       .map((field) => [field, withPast(noted(queue, field, queue.at_ms), "queue", name, field)]);
+    const counters = { arrived: queue.arrived, finished: queue.finished, dead: queue.dead };
     const none = queue.hidden ? "You may see none of its partitions." : "No worker has fetched yet.";
     const partitions = queue.total ? partitionTable(visit, queue) : empty(none);
     return [
+      h("div.stack", queue.attention.map((row) => finding(row))),
       incomplete(queue),
       hiddenFigures(queue, "queue"),
       holdsLetters(queue, queue.at_ms) && notice("bad",
@@ -75,9 +72,9 @@ export function queuePage(visit) {
         h("code", "errors.deadletterqueue.group.enable=true"),
       ),
       queue.deleted > 0 && notice("warn", `Retention or a trim has deleted unfinished jobs: ${count(queue.deleted)}.`),
-      tiles(...COUNTS.map(([label]) => [label, count(queue[label.toLowerCase()])])),
-      !queue.hidden && chart("Records", lines),
-      card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}`)),
+      tiles(["Waiting", count(queue.waiting), "", badges(queue)], ...outlook(queue, "job")),
+      !queue.hidden && h("div.pair", chart("Jobs", lines), ratesChart("Jobs per second", "queue", queue, counters)),
+      card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}. Dead jobs: ${count(queue.dead)}.`)),
     ];
   }
   return { title: name, tools, draw };
@@ -87,7 +84,9 @@ function partitionTable(visit, queue) {
   const rows = queue.rows.map((row) => ({ ...row, topic: row.name }));
   return listTable(visit, { ...queue, rows }, named, [
     ["Partition", (row) => recordsLink(row, row.start), "name", "name,partition"],
+    ["State", badges, "name.wide", "rank"],
     detail("Start offset", "start"),
     ...COUNTS,
+    TIMES[0],
   ]);
 }
