@@ -25,10 +25,12 @@ import click
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import logeion
 from tests.cluster.test_full_disk import small_disk
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
 
 WORDS = "alder birch cedar elm fir hazel larch maple oak pine rowan spruce willow yew ash beech holly lime"
+WORDS += " aspen box cherry damson elder fig juniper laurel pear plane plum poplar"
 BAD_OFFSET, WANTED_ID = 7, 4711
 
 
@@ -91,7 +93,7 @@ class Incident:
         }
         with contextlib.closing(Consumer(self.settings | settings | self.configure_member())) as consumer:
             consumer.subscribe([self.topic])
-            while not self.ended.is_set():
+            while not (self.ended.is_set() or self.paused.is_set()):
                 if (record := consumer.poll(0.5)) is not None and not record.error():
                     self.handle(number, record)
                     with contextlib.suppress(KafkaException):  # the partition is lost
@@ -99,6 +101,93 @@ class Incident:
 
     def handle(self, number: int, record: Any) -> None:
         json.loads(record.value())
+
+
+class SlowConsumer(Incident):
+    """The consumer is six days behind, and reads a tenth of what arrives."""
+
+    partitions = members = 1
+
+    def send_turn(self, producer: Producer, turn: int) -> None:
+        old_ms = int(time.time() - 6 * 86_400) * 1000
+        for _ in range(10 if turn else 95_000):
+            producer.produce(self.topic, self.make_value(turn), timestamp=0 if turn else old_ms)
+
+    def handle(self, number: int, record: Any) -> None:
+        if self.cured.wait(1.0):
+            self.recovered.set()
+
+
+class AbsentConsumer(Incident):
+    """The consumer has run for a while, and has ended."""
+
+    partitions = members = 1
+
+    def supervise(self, number: int) -> None:
+        with contextlib.suppress(ValueError):
+            self.consume(number)
+        self.cured.wait()
+        self.recovered.set()
+
+    def handle(self, number: int, record: Any) -> None:
+        if record.offset() == BAD_OFFSET + 35:
+            raise ValueError("ended")
+
+
+class PilingQueue(Incident):
+    """The queue's worker hangs in its fourth job."""
+
+    partitions = members = 1
+
+    def supervise(self, number: int) -> None:
+        with logeion.connect(self.settings["bootstrap.servers"], client_id=f"{self.group}-{number}") as client:
+            with client.queue(self.topic, group=self.group, safe=True) as queue:
+                while not self.ended.is_set():
+                    if job := queue.poll(0.5):
+                        self.handle(number, job)
+
+    def handle(self, number: int, record: Any) -> None:
+        if record.offset >= 3:
+            self.cured.wait()
+            self.recovered.set()
+        record.accept()
+
+
+class DyingJobs(PilingQueue):
+    """The queue's worker rejects every job."""
+
+    def handle(self, number: int, record: Any) -> None:
+        if not self.cured.is_set():
+            record.reject("the partner does not answer")
+            return
+        record.accept()
+        if json.loads(record.value)["id"] == 0:
+            self.recovered.set()
+
+
+class SkippedRecords(Incident):
+    """A trim has deleted 10 of 500 waiting records, and the consumer has jumped over the others."""
+
+    partitions = members = 1
+
+    def list_jobs(self) -> list[Callable[[], None]]:
+        return [self.fill_and_consume]
+
+    def fill_and_consume(self) -> None:
+        with logeion.connect(self.settings["bootstrap.servers"]) as client, client.producer() as producer:
+            for number in range(500):
+                producer.send(self.topic, self.make_value(number).encode())
+            producer.flush()
+            client.admin.commit_group_offsets(self.group, {logeion.TopicPartition(self.topic, 0): 0})
+            client.admin.delete_records(self.topic, 0, 10)
+        self.supervise(1)
+
+    def configure_member(self) -> dict[str, Any]:
+        return {"auto.offset.reset": "latest"}
+
+    def handle(self, number: int, record: Any) -> None:
+        if record.offset() == 10:
+            self.recovered.set()
 
 
 class StuckMember(Incident):
@@ -242,6 +331,7 @@ class JunkProducer(Incident):
 
 
 KINDS = (StuckMember, PoisonRecord, Rebalances, HotPartition, OpenTransaction, FullDisk, LostRecord, JunkProducer)
+KINDS += (SlowConsumer, AbsentConsumer, PilingQueue, DyingJobs, SkippedRecords)
 
 
 @contextlib.contextmanager
@@ -284,7 +374,7 @@ def main(folder: Path, only: tuple[str, ...]) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with stage_incidents(folder, plan) as (cluster, _), contextlib.suppress(KeyboardInterrupt):
         click.echo(f"export LOGEION_BOOTSTRAP={cluster.bootstrap}")
-        click.echo(f"The console is at http://{cluster.admin(1)}. All incidents show within about a minute.")
+        click.echo(f"The console is at http://{cluster.admin(1)}. All incidents show within two minutes.")
         if LostRecord in plan:
             click.echo(f"A user asks: where is the record with the id {WANTED_ID} in topic {plan[LostRecord].topic}?")
         if JunkProducer in plan:

@@ -20,11 +20,16 @@ STAGED: dict[str, tuple[type[incidents.Incident], Names]] = {
     "An unknown producer": (incidents.JunkProducer, Names("events", "")),
     "A missing record": (incidents.LostRecord, Names("orders", "")),
     "A full disk": (incidents.FullDisk, Names("logs", "")),
+    "Jobs that die": (incidents.DyingJobs, Names("calls", "webhooks")),
+    "Skipped records": (incidents.SkippedRecords, Names("scans", "archive")),
     "A poison record": (incidents.PoisonRecord, Names("payments", "ledger")),
     "Repeated rebalances": (incidents.Rebalances, Names("products", "search")),
     "A stuck member": (incidents.StuckMember, Names("invoices", "billing")),
     "An open transaction": (incidents.OpenTransaction, Names("parcels", "shipping")),
     "A hot partition": (incidents.HotPartition, Names("clicks", "stats")),
+    "A queue that piles up": (incidents.PilingQueue, Names("pictures", "thumbnails")),
+    "A slow consumer": (incidents.SlowConsumer, Names("sales", "reports")),
+    "An absent consumer": (incidents.AbsentConsumer, Names("signups", "mailer")),
 }
 
 
@@ -56,7 +61,7 @@ def type_command(bootstrap: str, command: pages.Command) -> None:
 @pytest.mark.parametrize(
     "titles",
     [
-        pytest.param(list(STAGED)[:3], marks=pytest.mark.second_tier, id="quick"),
+        pytest.param(list(STAGED)[:5], marks=pytest.mark.second_tier, id="quick"),
         pytest.param(list(STAGED), marks=pytest.mark.release, id="all"),
     ],
 )
@@ -72,5 +77,5 @@ def test_the_commands_find_each_cause_and_cure_it(tmp_path: Path, titles: list[s
                 type_command(cluster.bootstrap, command)
             incident.paused.clear()
             incident.cured.set()
-            if cures or isinstance(incident, incidents.StuckMember):
+            if cures or isinstance(incident, incidents.StuckMember | incidents.PilingQueue):
                 assert incident.recovered.wait(WAIT_S), title
