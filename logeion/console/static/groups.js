@@ -4,7 +4,7 @@ import { get, getCalmly } from "./api.js";
 import { chart, series, topChart, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { eventList } from "./events.js";
-import { count, plural, short } from "./format.js";
+import { plural, short } from "./format.js";
 import {
   card, detail, empty, figure, finding, hiddenFigures, linkTo, listing, listTable, named, noneSeen, notice, offered,
   onDemand, recordsLink, tiles, wholeTable,
