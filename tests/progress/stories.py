@@ -807,6 +807,9 @@ def a_queue_loses_its_only_worker(story):
 
 @expects("no_worker", "QueueNoWorker")
 def a_queue_loses_its_worker_and_then_its_coordinator(story):
+    story.serve(MINUTE)
+    story.leave()
+    story.run(STEP_S)
     story.serve(HOUR)
     story.leave()
     story.move_coordinator()

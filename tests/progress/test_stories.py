@@ -49,7 +49,7 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
         if alerts:
             story.open_at, story.dying = None, 0
             story.committed = {number: min(offset, story.ends[number]) for number, offset in story.committed.items()}
-            story.serve(HOUR + 7 * MINUTE if alerts & {"GroupMissedRecords", "GroupSkippedRecords"} else 20 * MINUTE)
+            story.serve(HOUR + 7 * MINUTE if alerts & {"GroupMissedRecords", "GroupSkippedRecords"} else 25 * MINUTE)
             assert not story.findings
             tests.append(make_rule_test(f"{name}, cured", story, alerts, ()))
     queue = Story()

@@ -20,12 +20,12 @@ def seeds_of(tell, rounds=10):
 
 
 def test_a_few_readers_are_warned_of_their_losses_and_raise_no_false_alarm():
-    assert not list(judge(range(0, len(LIVES), 7)))
+    assert not list(judge(range(0, len(LIVES), 9)))
 
 
 @pytest.mark.second_tier
 def test_each_life_is_judged_rightly():
-    assert not list(judge(seed for seed in range(len(LIVES)) if seed % 7))
+    assert not list(judge(seed for seed in range(len(LIVES)) if seed % 9))
 
 
 @pytest.mark.second_tier

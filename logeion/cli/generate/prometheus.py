@@ -15,8 +15,8 @@ RULES_FILE = "logeion-rules.yml"
 TARGET_LABELS = "instance, pod"
 # After a failover the figures are missing for some scrapes, and a new coordinator times a standstill from zero.
 KEEP_FIRING = "5m"
-# A new coordinator needs several commits to know a reader's trend again.
-_TREND_ALERTS, _KEEP_TRENDS = ("FallingBehind", "AtRisk"), "15m"
+# A new coordinator needs several commits to know a trend again, and three crashes of workers, minutes apart.
+_SLOW_ALERTS, _KEEP_SLOW = ("FallingBehind", "AtRisk", "NoProgress"), "20m"
 _CLUSTER_JOB = '"logeion-cluster(/.*)?"'
 _NODE_UP = f'up{{job=~"logeion.*",job!~{_CLUSTER_JOB}}}'
 # Both jobs scrape some of the nodes.
@@ -196,7 +196,7 @@ def render_alert_rules() -> str:
         for name, condition, duration, summary in alerts:
             of_node = _NODE in summary
             expression = condition if of_node else f"max without ({TARGET_LABELS}) ({condition})"
-            keep = _KEEP_TRENDS if name.endswith(_TREND_ALERTS) else KEEP_FIRING
+            keep = _KEEP_SLOW if name.endswith(_SLOW_ALERTS) else KEEP_FIRING
             lines += (
                 f"      - alert: Logeion{name}",
                 f"        expr: {json.dumps(expression)}",
