@@ -340,10 +340,13 @@ class GroupIndex:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
         assignees: list[Assignee] = []
         workers: dict[str, ShareMemberValue] = {}
+        first: dict[str, int] = {}
         for record in assemble_group_records(self._committed_records(group)):
             match record.key, record.value:
                 case OffsetKey(partition=partition), OffsetValue() as position:
                     topics.setdefault(position.topic_id, []).append((partition, position.offset))
+                    if count := position.first_partitions:
+                        first[position.topic_id] = min(count, first.get(position.topic_id, count))
                 case MemberKey(member_id=member_id), MemberValue() as member:
                     members += 1
                     assignees.append(make_assignee(member_id, member))
@@ -355,7 +358,9 @@ class GroupIndex:
                     assignees += list_classic_assignees(head)
                 case _, ShareValue():
                     share = True
-        return GroupPositions(group, members, topics, share, assignees + list_worker_assignees(workers))
+        return GroupPositions(
+            group, members, topics, share, assignees + list_worker_assignees(workers), first_partitions=first
+        )
 
     def deleted_topic_ids(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
         """The topics in which the group has positions, but which are not among the ``existing``."""

@@ -287,7 +287,7 @@ class GroupWatch:
         histories = []
         for key, partition in reader.partitions.items():
             history = reader.make_history(key, now)
-            has_moved = not group.share and offsets.get(key) != partition.committed
+            has_moved = key in offsets and offsets[key] != partition.committed
             histories.append((*key, history.with_stall_counters_reset() if has_moved else history))
         absent_ms = 0 if group.members else max((entry[2].absent_ms for entry in histories), default=0)
         usually_present = any(topic.is_often_here(now) for topic in reader.topics.values())

@@ -79,6 +79,8 @@ class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
     absent_ms: int = 0
     # Whether the group has had members for over a third of the time.
     usually_present: bool = False
+    # By topic id: the group begins the partitions from this number on at their first record.
+    first_partitions: dict[str, int] = {}
 
 
 class PositionsListed(Message, frozen=True, kw_only=True):

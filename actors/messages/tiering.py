@@ -7,6 +7,9 @@ If only Tiering restarts, what it has told stays valid.
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import itemgetter
+
 import msgspec
 
 from .base import Message
@@ -71,6 +74,16 @@ class RemoteTier(Message, frozen=True, kw_only=True):
     remote_end: int
     size: int = 0
     youngest_ms: int = -1
+    # The end offset and the newest time of each of the manifest's spans.
+    times: list[tuple[int, int]] = []
+
+    def estimate_timestamp(self, offset: int) -> int:
+        """The time of a remote record, as if its span had been filled evenly; -1 if there is no such record."""
+        at = bisect_right(self.times, offset, key=itemgetter(0))
+        if at == len(self.times):
+            return -1
+        (start, start_ms), (end, end_ms) = self.times[max(0, at - 1)], self.times[at]
+        return start_ms + (end_ms - start_ms) * (offset - start) // (end - start) if at else end_ms
 
 
 class FindRemoteState(Message, frozen=True, kw_only=True):

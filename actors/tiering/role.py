@@ -48,7 +48,11 @@ class Role(Component, ABC):
     def notify_replica(self, manifest: Manifest, log_start: int, remote_end: int) -> None:
         """Tell the replica what the store has, if that is news."""
         told = RemoteTier(
-            log_start=log_start, remote_end=remote_end, size=manifest.size, youngest_ms=manifest.retention_timestamp_ms
+            log_start=log_start,
+            remote_end=remote_end,
+            size=manifest.size,
+            youngest_ms=manifest.retention_timestamp_ms,
+            times=[(span.end, span.youngest_ms) for span in manifest.spans],
         )
         if told != self.told:
             self.told = told

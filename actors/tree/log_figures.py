@@ -100,12 +100,18 @@ def _find_timestamps(
 ) -> Iterator[tuple[tuple[str, int, int], int]]:
     """The timestamps at these offsets, as far as ``SEARCH_S`` allows."""
     shells = (shell for resident, shell in _serving_leaders(residents) if not resident.loop.suspended)
-    logs = {(shell.spec.topic_id, shell.spec.partition): shell.serving.log for shell in shells if shell.serving}
+    leaders = {(shell.spec.topic_id, shell.spec.partition): shell.serving for shell in shells if shell.serving}
     deadline = time.monotonic() + SEARCH_S
     for place in places:
-        if (log := logs.get(place[:2])) is not None:
+        if (leader := leaders.get(place[:2])) is None:
+            continue
+        if place[2] < leader.log.local_start_offset and leader.log.tier_id:
+            # No answer until Tiering has reported, because Node keeps each answer.
+            if (remote := leader.upkeep.remote_tier) is not None:
+                yield place, remote.estimate_timestamp(place[2])
+        else:
             try:
-                yield place, timestamp_at_offset(log, place[2])
+                yield place, timestamp_at_offset(leader.log, place[2])
             except StorageError:
                 yield place, -1  # readers and the scrubber report damage
             if time.monotonic() > deadline:

@@ -7,6 +7,7 @@ import contextlib
 import os
 import re
 import threading
+import time
 
 import pytest
 from confluent_kafka import Consumer, Producer
@@ -22,7 +23,7 @@ from tests.steering.conftest import Commands, eventually
 
 pytestmark = pytest.mark.second_tier
 
-TOPICS = {"orders": 2, "payments": 1, "clicks": 3, "mails": 1}
+TOPICS = {"orders": 2, "payments": 1, "clicks": 3, "mails": 1, "scans": 2, "audit": 1}
 EXPECTED = {
     ("shipping", "stuck"),
     ("invoices", "stuck"),
@@ -31,6 +32,11 @@ EXPECTED = {
     ("senders", "deleted_jobs"),
     ("stats", "hot_partition"),
     ("search", "rebalancing"),
+    ("newsletter", "deleted_unread"),
+    ("newsletter", "skipped"),
+    ("ocr", "stuck"),
+    ("archive", "at_risk"),
+    ("thumbnails", "jobs_die"),
 }
 
 
@@ -62,7 +68,13 @@ class Stage:
             if commits:
                 bank.commit_transaction(60)
         while not self.done.wait(1):
-            for topic, partition in [("orders", 0), ("orders", 1), ("payments", 0), *[("clicks", 1)] * 20]:
+            for topic, partition in [
+                ("orders", 0),
+                ("orders", 1),
+                ("payments", 0),
+                ("scans", 0),
+                *[("clicks", 1)] * 20,
+            ]:
                 producer.produce(topic, b"{}", b"robot", partition=partition)
 
     def work(self):
@@ -89,6 +101,30 @@ class Stage:
         with self.join("stats", "clicks", "stats-1") as consumer:
             self.read(consumer, pause_s=1)
 
+    def jump_to_the_end(self):
+        with self.join("newsletter", "mails", "newsletter-1", **{"auto.offset.reset": "latest"}) as consumer:
+            self.read(consumer)
+
+    def hold_up_a_rebalance(self):
+        """The member that hangs has the quiet partition: the assignor goes by the members' names."""
+        with self.join("ocr", "scans", "ocr-b") as hung, self.join("ocr", "scans", "ocr-a") as healthy:
+            until(
+                lambda: [member.poll(0.2) for member in (hung, healthy)] and healthy.assignment() and hung.assignment(),
+                60,
+                "both members",
+            )
+            with self.join("ocr", "scans", "ocr-c") as third:
+                while not self.done.is_set():
+                    healthy.poll(0.3)
+                    third.poll(0.3)
+                hung.poll(1)
+
+    def reject_jobs(self, client):
+        with client.queue("clicks", group="thumbnails") as jobs:
+            while not self.done.is_set():
+                if job := jobs.poll(0.3):
+                    job.reject()
+
     def drop_out(self):
         for records in (8, 8, 8, 10**9):
             with self.join("search", "orders", "indexer") as consumer:
@@ -108,13 +144,19 @@ def users(tmp_path_factory):
             for _ in range(50):
                 producer.send("mails", b"hello")
         users.admin.commit_group_offsets("mailer", {TopicPartition("mails", 0): 10})
+        users.admin.commit_group_offsets("newsletter", {TopicPartition("mails", 0): 35})
+        users.admin.commit_group_offsets("archive", {TopicPartition("audit", 0): 0})
+        with users.root.producer() as producer:
+            producer.send("audit", b"old", timestamp=int(time.time() - 6 * 86_400) * 1000)
         users.admin.reset_queue("senders", {TopicPartition("mails", 0): 0})
         users.admin.delete_records("mails", 0, 40)
         with users.root.queue("mails", group="senders") as jobs:
             next(iter(jobs))
+        users.admin.reset_queue("thumbnails", {TopicPartition("clicks", 1): 0})
         stage = Stage(users.nodes.bootstrap)
-        roles = "write work hang crash wait_for_transaction fall_behind drop_out"
+        roles = "write work hang crash wait_for_transaction fall_behind jump_to_the_end hold_up_a_rebalance drop_out"
         threads = [threading.Thread(target=getattr(stage, role)) for role in roles.split()]
+        threads.append(threading.Thread(target=stage.reject_jobs, args=(users.root,)))
         for thread in threads:
             thread.start()
         try:
@@ -145,6 +187,8 @@ def test_top_begins_with_the_incidents_and_each_next_command_works(run):
     assert re.search(re.escape(f"{MARKUP!r} at 127.0.0.1, ") + "(stands at offset|has never committed)", answers)
     assert "in a row have stopped at offset 40 of mails-0" in answers and "30 deleted unread" in answers
     assert "client 'indexer' at 127.0.0.1 has left" in answers and "robot\n" * 20 in answers and "bank-1" in answers
+    assert "A rebalance waits for client 'ocr-b'" in answers and "Group newsletter has skipped 10 records" in text
+    assert text.splitlines()[1] == "! Group archive may lose unread records in 24 h"
     assert run.json("group describe invoices")["lag"] == 10
     assert run(re.search(r"next: logeion (consume mails .*) -b ", answers)[1]) == "hello\n"
 
@@ -164,6 +208,10 @@ def test_commands_console_and_metrics_give_the_same_states(users, run):
     ):
         eventually(lambda read=read: expected <= read(), read)
     in_rules = set(re.findall(r"logeion_(?:consumergroup|queue)_\w+", prometheus.render_alert_rules()))
+    # A metric that names no problem is left out, and these problems are not staged.
+    in_rules = {
+        name for name in in_rules if not re.search("absent|present|beyond|queue_(at_risk|fall|over|stand)", name)
+    }
     eventually(
         lambda: in_rules <= set(re.findall(r"\n(\w+)\{", http.get("/metrics/cluster").text)), "the rules' metrics"
     )

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from logeion.actors.coordinator.watch import EMPTY_GROUPS_MAX, EMPTY_S
+from logeion.actors.coordinator import watch
 from logeion.actors.node.monitor.rebalances import SETTLED_MS, find_rebalance_loops
 from logeion.cli.generate import prometheus
 from logeion.console.shapes import Event
@@ -18,21 +18,22 @@ def test_screens_show_only_the_findings_of_the_story(name):
     assert play(name).kinds == STORIES[name][1]
 
 
-def make_rule_test(name, story, ever, at_end):
-    """A test for promtool: the alerts that have ever fired, and those that fire at the story's end."""
+def make_rule_test(name, story, alerts, ended_at):
+    """A test for promtool: just these alerts have ever fired, they fire at ``ended_at``, and none fires at last."""
     minutes = story.now // MINUTE
 
     def format_values(values):
         return " ".join(values.get(at, "stale" if at - 1 in values else "_") for at in range(minutes + 1))
 
     firing = 'ALERTS{alertstate="firing"}'
+    queries = [(f"max_over_time({firing}[9d])", story.now, alerts), (firing, ended_at, alerts), (firing, story.now, ())]
     checks = [
         {
             "expr": f"group by (alertname) ({query})",
-            "eval_time": f"{minutes}m",
-            "exp_samples": [{"labels": f'{{alertname="Logeion{alert}"}}', "value": 1} for alert in alerts],
+            "eval_time": f"{at // MINUTE}m",
+            "exp_samples": [{"labels": f'{{alertname="Logeion{alert}"}}', "value": 1} for alert in expected],
         }
-        for query, alerts in ((f"max_over_time({firing}[9d])", ever), (firing, at_end))
+        for query, at, expected in queries
     ]
     given = [{"series": series, "values": format_values(values)} for series, values in story.series.items()]
     return {"name": name, "interval": "1m", "input_series": given, "promql_expr_test": checks}
@@ -45,33 +46,35 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
     tests = []
     for name, (_, _, alerts) in STORIES.items():
         story = play(name, scraped=True)
-        tests.append(make_rule_test(name, story, alerts, alerts))
+        ended_at = story.now
         if alerts:
             story.open_at, story.dying = None, 0
             story.committed = {number: min(offset, story.ends[number]) for number, offset in story.committed.items()}
             story.serve(HOUR + 7 * MINUTE if alerts & {"GroupMissedRecords", "GroupSkippedRecords"} else 25 * MINUTE)
             assert not story.findings
-            tests.append(make_rule_test(f"{name}, cured", story, alerts, ()))
+        tests.append(make_rule_test(name, story, alerts, ended_at))
     queue = Story()
-    queue.now, queue.series = 3 * MINUTE, {'logeion_queue_deleted_records_total{group="q"}': dict(enumerate("0055"))}
-    tests.append(make_rule_test("a queue loses jobs", queue, ["QueueMissedJobs"], ["QueueMissedJobs"]))
+    queue.now = HOUR + 10 * MINUTE
+    queue.series = {'logeion_queue_deleted_records_total{group="q"}': dict(enumerate("00" + "5" * 70))}
+    tests.append(make_rule_test("a queue loses jobs", queue, ["QueueMissedJobs"], 3 * MINUTE))
     (tmp_path / "rules.yml").write_text(prometheus.render_alert_rules())
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
     promtool = require_tool("promtool", "apt-get install prometheus")
     subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)
 
 
-def test_throwaway_groups_displace_no_service_and_groups_that_ran_once_are_forgotten_after_a_week():
+def test_throwaway_groups_displace_no_service_and_groups_that_ran_once_are_forgotten_after_a_week(monkeypatch):
     story = Story()
     story.serve(MINUTE)
     story.leave()
     story.run(MINUTE)
-    for number in range(EMPTY_GROUPS_MAX + 50):
+    monkeypatch.setattr(watch, "EMPTY_GROUPS_MAX", 20)
+    for number in range(50):
         story.watch.watch_group(f"throwaway-{number}")
     story.run(2 * MINUTE)
-    assert len(story.watch.groups) == EMPTY_GROUPS_MAX and "g" in story.watch.groups
+    assert len(story.watch.groups) == 20 and "g" in story.watch.groups
     assert story.watch.count_active_groups_and_partitions(story.now) == 0
-    story.now += int(EMPTY_S)
+    story.now += int(watch.EMPTY_S)
     story.run(MINUTE)
     assert not story.watch.groups
 

@@ -62,3 +62,19 @@ def test_a_lagging_group_is_still_working_after_its_coordinator_has_moved(monkey
         assert not history.missed and history.activity in ("reading", "away") and history.assigned_ms < STUCK_MS
     assert second.host != first.host and history.behind
     assert assess_progress("", 0, known.committed, known.log, known.member, history).progress == "working"
+
+
+def test_a_sample_knows_each_commit_that_came_before_the_logs_figures(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a trim just after a commit would count the committed records as lost."""
+    monkeypatch.setattr("logeion.actors.storage.tail.FOLLOW_S", 3600)
+    scene = Scene()
+    scene.stage.pause(6)  # the first upkeep
+    index = wait_for_sample(scene).shell.index
+
+    def sum_sampled_offsets() -> int:
+        return sum(known.committed or 0 for known in index.watch.groups["group-0"].reader.partitions.values())
+
+    before = sum_sampled_offsets()
+    scene.commits(3)
+    wait_for_sample(scene)
+    assert sum_sampled_offsets() > before

@@ -13,8 +13,14 @@ from ...metadata.image import Key, MetadataImage
 
 
 def committed_offsets_by_partition(group: GroupPositions, image: MetadataImage) -> dict[Key, int]:
-    """The committed offsets."""
-    return {
+    """The committed offsets, and offset 0 in the partitions that a topic has gained since the group began it."""
+    gained = {
+        (topic_id, partition): 0
+        for topic_id, first in group.first_partitions.items()
+        if topic_id in image.topics
+        for partition in range(first, len(image.topics[topic_id].partitions))
+    }
+    return gained | {
         (topic_id, partition): offset
         for topic_id, positions in group.topics.items()
         if topic_id in image.topics

@@ -1,0 +1,89 @@
+"""The facts that the judgement gets, and what a restricted user sees of its result."""
+
+import time
+
+import msgspec
+
+from logeion.actors import messages as m
+from logeion.actors.gateway.records.cursors import CURSORS_MAX, KEPT_S, Cursors
+from logeion.actors.gateway.records.fetch_gaps import list_fetches
+from logeion.actors.metadata.image import MetadataImage
+from logeion.actors.metadata.security import Acl, AclChanged
+from logeion.actors.node.monitor.verdicts import redact_verdicts_for_user
+from logeion.actors.runtime.cluster.group_positions import committed_offsets_by_partition
+from logeion.actors.runtime.cluster.permissions import DESCRIBE, TOPIC, Access, Permissions
+from logeion.actors.settings.sections import AclsSection
+from logeion.progress.facts import Bounds, Member
+from logeion.progress.findings import Finding, find_group_problems, sort_by_urgency
+from logeion.progress.verdict import History, assess_progress
+from logeion.wire.acls import PatternType, Permission
+from tests.actors.gateway.gateway_world import ORDERS
+from tests.progress.stories import IMAGE
+
+LOG = Bounds(0, 100)
+
+
+def test_a_partition_with_too_many_connections_tells_of_none_until_the_idle_ones_have_made_room():
+    cursors = Cursors()
+    for port in range(CURSORS_MAX + 1):
+        cursors.record_fetch(f"::ffff:10.0.0.7 {port}", "app", 5, 10.0)
+    assert len(cursors.by_peer) == CURSORS_MAX and not list_fetches([(("t", 0), cursors)], 11.0)
+    for offset in (7, 9):
+        cursors.record_fetch("::ffff:10.0.0.7 99", None, offset, 10 + KEPT_S + offset)
+    ((_, (fetch,)),) = list_fetches([(("t", 0), cursors)], 20 + KEPT_S)
+    assert msgspec.structs.astuple(fetch) == ("", "10.0.0.7", 7, 9, 3.0, 1.0)
+
+
+def test_a_remote_record_is_dated_within_its_span():
+    remote = m.RemoteTier(log_start=0, remote_end=300, times=[(100, 5_000), (300, 9_000)])
+    assert [remote.estimate_timestamp(offset) for offset in (0, 99, 100, 200, 300)] == [5_000, 5_000, 5_000, 7_000, -1]
+
+
+def test_a_partition_that_its_topic_has_gained_waits_from_its_first_record():
+    group = m.GroupPositions("g", 0, {ORDERS: [(0, 7)]}, first_partitions={ORDERS: 1, "deleted": 1})
+    assert committed_offsets_by_partition(group, IMAGE).items() >= {((ORDERS, 0), 7), ((ORDERS, 1), 0)}
+
+
+def test_the_counters_of_release_0_4_still_give_the_states_and_the_findings():
+    member = Member("1", "app", "h")
+    for counters, present, expected in (
+        ({"standstill_ms": 9_000, "assigned_ms": 9_000}, True, ("working", "no_consumer")),
+        ({"standstill_ms": 40_000, "assigned_ms": 40_000}, True, ("stuck", "stuck")),
+        ({"standstill_ms": 40_000, "assigned_ms": 40_000, "at_transaction": True}, True, ("blocked", "blocked")),
+        ({"standstill_ms": 99_000, "assigned_ms": 40_000}, False, ("no_consumer", "no_consumer")),
+        ({"standstill_ms": 99_000, "assigned_ms": 95_000}, False, ("no_consumer", "stuck")),
+        ({"standstill_ms": 40_000, "attempts": 3}, False, ("no_consumer", "stuck")),
+    ):
+        verdict = assess_progress("t", 0, 5, LOG, member if present else None, History(last_member=member, **counters))
+        kinds = [finding.kind for finding in find_group_problems("g", [verdict], 60_000, described=False)]
+        assert (verdict.progress, kinds) == (expected[0], [] if expected[0] == "working" else [expected[1]])
+
+
+def test_losses_that_can_be_prevented_come_first_and_then_the_larger_numbers():
+    def make(name, level, records, left_ms=None):
+        return Finding("", level, name, "", "", [], records=records, time_left_ms=left_ms)
+
+    ordered = [make("e", "error", 1, 0), make("d", "error", 9, 5), make("c", "error", 2_999), make("b", "error", 2)]
+    ordered.append(make("a", "warning", 10**6))
+    assert sort_by_urgency(reversed(ordered)) == ordered
+
+
+def test_the_lag_of_a_compacted_topic_is_called_an_upper_limit():
+    history = History(activity="standing", standstill_ms=40_000)
+    verdict = assess_progress("t", 0, 0, Bounds(0, 3_000, compacted=True), Member("1", "app", "h"), history)
+    assert find_group_problems("g", [verdict], 0, described=False)[0].detail.endswith("At most 3,000 records wait.")
+
+
+def test_a_user_who_may_not_describe_one_topic_of_a_group_learns_no_former_or_awaited_member():
+    image = MetadataImage()
+    image.apply(AclChanged(acl=Acl(TOPIC, PatternType.LITERAL, "open", "User:ada", "*", DESCRIBE, Permission.ALLOW)))
+    image.apply(AclChanged(acl=Acl(TOPIC, PatternType.LITERAL, "shut", "User:bob", "*", DESCRIBE, Permission.ALLOW)))
+    access = Access(AclsSection(enabled=True), image.security, time.monotonic)
+    access.update_acls(image.security)
+    secret = Member("1", "secret-client", "secret-host")
+    history = History(activity="failing", standstill_ms=40_000, attempts=3, last_member=secret, awaited=[secret])
+    for member in (None, secret):
+        verdicts = [assess_progress(topic, 0, 5, LOG, member, history) for topic in ("open", "shut")]
+        visible = redact_verdicts_for_user(verdicts, Permissions(access, "User:ada", "127.0.0.1"))
+        shown = msgspec.json.encode([visible.verdicts, find_group_problems("g", visible.verdicts, 0, described=True)])
+        assert b"open" in shown and b"secret" not in shown and b"shut" not in shown
