@@ -119,6 +119,17 @@ def test_a_consumer_reads_both_tiers(client: logeion.Client, level: Any, expecte
         assert numbers(islice(consumer, len(expected))) == expected
 
 
+def test_a_group_in_the_remote_tier_gets_the_age_of_its_segment(node: Broker, client: logeion.Client) -> None:
+    client.admin.commit_group_offsets("old", {logeion.TopicPartition("times", 0): 0})
+
+    def read_timestamp() -> int | None:
+        with urllib.request.urlopen(f"http://{node.admin}/api/group?name=old", timeout=WAIT_S) as answer:
+            group = json.load(answer)
+        return group["lag_ms"] and group["at_ms"] - group["lag_ms"]
+
+    assert stamp(0) <= until(read_timestamp, WAIT_S) < stamp(40)
+
+
 def test_a_scan_reads_both_tiers_from_a_time(client: logeion.Client) -> None:
     import pyarrow
 
