@@ -147,7 +147,7 @@ def users(tmp_path_factory):
         users.admin.commit_group_offsets("newsletter", {TopicPartition("mails", 0): 35})
         users.admin.commit_group_offsets("archive", {TopicPartition("audit", 0): 0})
         with users.root.producer() as producer:
-            producer.send("audit", b"old", timestamp=int(time.time() - 6 * 86_400) * 1000)
+            producer.send("audit", b"old", timestamp_ms=int(time.time() - 6 * 86_400) * 1000)
         users.admin.reset_queue("senders", {TopicPartition("mails", 0): 0})
         users.admin.delete_records("mails", 0, 40)
         with users.root.queue("mails", group="senders") as jobs:
