@@ -47,7 +47,9 @@ class Facts:
         for key, fetches in answer.fetches:
             self.fetches[key] += fetches
         for gap in sorted(answer.gaps, key=lambda gap: gap.offset):
-            self.gaps[gap.topic_id, gap.partition].append(Gap(gap.client_id, gap.offset, gap.start, gap.resumed))
+            self.gaps[gap.topic_id, gap.partition].append(
+                Gap(gap.client_id, gap.offset, gap.start, gap.resumed, gap.age_s)
+            )
 
 
 class _Group:

@@ -137,6 +137,7 @@ class FetchGap(msgspec.Struct, frozen=True, array_like=True, gc=False):
     offset: int
     start: int
     resumed: int = -1
+    age_s: float = 0.0
 
 
 class OffsetsMissed(Message, frozen=True, kw_only=True):

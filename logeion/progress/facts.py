@@ -59,6 +59,7 @@ class Gap(msgspec.Struct, frozen=True, gc=False):
     offset: int
     start: int
     resumed: int = -1
+    age_s: float = 0.0
 
 
 class Jobs(msgspec.Struct, frozen=True, gc=False):

@@ -56,4 +56,4 @@ class Losses:
     def record_reset(self, offset: int, start: int) -> None:
         """The reader was moved to this offset from elsewhere. If it now gets the skipped records, they are no loss."""
         if offset <= max(self.skipped_from, start):
-            self._skipped_until = -math.inf
+            self._skipped_to, self._skipped_until = 0, -math.inf

@@ -6,6 +6,8 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from .facts import Bounds, Fetch, Gap, Member, Reading
 from .habits import CommitInterval
 from .losses import Losses
@@ -15,6 +17,8 @@ from .states import ATTEMPTS, LEFT_STUCK_S, NEW_RUN_S, STUCK_S, Activity, Event,
 SLACK_S, FETCHES_S = 5.0, 120.0
 # After this standstill, fetches and a rebalance are looked at.
 SUSPECT_S = 8.0
+# A member that has taken over a standstill must stay this long before its work elsewhere explains it.
+TURN_S = 20.0
 
 
 class Change(NamedTuple):
@@ -73,7 +77,9 @@ class PartitionWatch:
         self.was_behind = False
         # The end of the records at ``_goal_at``. A new goal is set when the reader reaches this one.
         self._goal, self._goal_at = 0, math.inf
-        self._member_at = self._beyond_at = self._sampled_at = -math.inf
+        # The first sample with the present member, and the last one without it.
+        self._member_at = self._before_member_at = -math.inf
+        self._beyond_at = self._sampled_at = -math.inf
         self._standalone_until = self._unassigned_commit_at = -math.inf
         self._arrival: _Arrival | None = None
         self._deleted, self._poll_s = 0, math.inf
@@ -83,6 +89,11 @@ class PartitionWatch:
     def position(self) -> int | None:
         """The offset of the next record to read, if it is known."""
         return self.committed if self.began is None else self.began
+
+    @property
+    def _restart_offset(self) -> int | None:
+        """Where the next consumer should begin."""
+        return self.began if self.committed is None else self.committed
 
     def is_behind(self, interval: CommitInterval, now: float) -> bool:
         """Whether records have lately waited twice as long for their commit as is usual."""
@@ -98,7 +109,7 @@ class PartitionWatch:
 
     def wants_fetches(self, start: int) -> bool:
         """Whether the next sample, in which the log begins at ``start``, needs the fetches and the gaps."""
-        is_overtaken = self.position is not None and max(self.position, self.read_to) < start
+        is_overtaken = self._restart_offset is not None and max(self._restart_offset, self.read_to) < start
         return is_overtaken or self._arrival is not None or (self.assigned and self.was_behind) or self.is_suspect
 
     @property
@@ -158,11 +169,10 @@ class PartitionWatch:
 
     def _count_losses(self, reading: Reading, log: Bounds, context: Context, now: float) -> tuple[int, int]:
         missed, skipped = 0, self._follow_first_fetch(reading.fetches, log, context, now)
-        for gap in reading.gaps:
-            if self._has_passed(gap, reading, now):
-                deleted, passed = self.losses.record_gap(gap, self.read_to, log.start, now)
-                missed, skipped = missed + deleted, skipped + passed
-                self.began = gap.resumed if gap.resumed > log.start else self.began
+        for gap in self._list_own_gaps(reading, now):
+            deleted, passed = self.losses.record_gap(gap, self.read_to, log.start, now)
+            missed, skipped = missed + deleted, skipped + passed
+            self.began = max(gap.resumed, self.began or 0) if gap.resumed > log.start else self.began
         position = self.position if reading.committed == self.committed else reading.committed
         if position is not None and self._has_nothing_fetched(reading, context.interval, now):
             first = max(position, self.read_to)
@@ -172,15 +182,23 @@ class PartitionWatch:
             missed += self.losses.record_deleted(first, log.start, now)
         return missed, skipped
 
-    def _has_passed(self, gap: Gap, reading: Reading, now: float) -> bool:
-        """Whether the refused fetch was this reader's, and it has gone on behind the deleted offsets."""
-        if self.position is None or gap.offset < self.position:
-            return False
-        members = [member for member in (reading.member, self.member if self.assigned else None) if member]
-        if any(gap.client_id == member.client_id for member in members):
-            return max(gap.resumed, reading.committed or 0) >= gap.start
-        is_own = not members and (gap.offset == self.committed or self.has_consumer(now))
-        return is_own and (reading.committed or 0) >= max(gap.start, gap.resumed)
+    def _list_own_gaps(self, reading: Reading, now: float) -> list[Gap]:
+        """The refused fetches after which this reader has gone on. Other groups may have its client id.
+
+        A commit shows that it has gone on, or else a fetch since its member came.
+        """
+        if not reading.gaps or self._restart_offset is None:
+            return []
+        gaps = [gap for gap in reading.gaps if gap.offset >= self._restart_offset and self._may_own(gap, reading, now)]
+        stay_s = SLACK_S + now - (self._before_member_at if reading.member == self.member else self._sampled_at)
+        fresh = [gap for gap in gaps if reading.member and gap.age_s <= stay_s and gap.resumed >= gap.start]
+        gaps = fresh or [gap for gap in gaps if (reading.committed or 0) >= max(gap.start, gap.resumed)]
+        return _without_disputed_jumps(gaps)
+
+    def _may_own(self, gap: Gap, reading: Reading, now: float) -> bool:
+        if members := [member for member in (reading.member, self.member if self.assigned else None) if member]:
+            return any(gap.client_id == member.client_id for member in members)
+        return gap.offset == self.committed or self.has_consumer(now)
 
     def _has_nothing_fetched(self, reading: Reading, interval: CommitInterval, now: float) -> bool:
         """Whether deleted records are lost. A working consumer may have them in its memory."""
@@ -230,6 +248,7 @@ class PartitionWatch:
                 since = self._sampled_at - SLACK_S if self.member or self.began is not None else -math.inf
                 self._arrival = _Arrival(member, since, self.began)
             self.member, self._member_at, self.is_read_by_command = member, now, member.is_cli_consumer
+            self._before_member_at = self._sampled_at
         return 0.0 if is_new else self.assigned_s
 
     def _record_unassigned_commit(self, members: int, interval: CommitInterval, now: float) -> float:
@@ -264,7 +283,7 @@ class PartitionWatch:
             return "drained"
         if not (reading.member or self.has_consumer(now)):
             return None
-        if change.read or not (reading.member or reading.assigned) or self._waits_its_turn(context):
+        if change.read or not (reading.member or reading.assigned) or self._waits_its_turn(context, now):
             return "advanced"
         if self._polls_without_commits(reading, context, now):
             return "polled"
@@ -272,9 +291,12 @@ class PartitionWatch:
             return "unblocked"
         return "began" if self._is_new_run and self.state == "away" else None
 
-    def _waits_its_turn(self, context: Context) -> bool:
+    def _waits_its_turn(self, context: Context, now: float) -> bool:
         """Clients work through one partition's backlog while their other partitions wait."""
-        return self.member in context.busy and not self.at_transaction and not self._is_passed_over(context)
+        has_stayed = self.attempts <= 1 or now - self._member_at >= TURN_S
+        return (
+            has_stayed and self.member in context.busy and not self.at_transaction and not self._is_passed_over(context)
+        )
 
     def _is_passed_over(self, context: Context) -> bool:
         """Whether the member has fetched its backlog long after it last asked for the records that wait here."""
@@ -314,6 +336,11 @@ class PartitionWatch:
         if is_loop:
             return "crashed"
         return "gave_up" if self.assigned_s >= max(LEFT_STUCK_S, patience_s) else "left"
+
+
+def _without_disputed_jumps(gaps: list[Gap]) -> list[Gap]:
+    """If one client went on at the oldest record and another has jumped, either may be the reader's."""
+    return [replace(gap, resumed=-1) for gap in gaps] if any(gap.resumed == gap.start for gap in gaps) else gaps
 
 
 def _of_member(fetches: Sequence[Fetch], member: Member) -> list[Fetch]:

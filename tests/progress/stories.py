@@ -667,6 +667,15 @@ def a_crash_loop_in_a_partition_without_a_commit(story):
     assert [(row.activity, row.lag) for row in story.verdicts] == [("caught_up", 0), ("failing", 100)]
 
 
+@expects("stuck", "GroupStuck")
+def a_crash_loop_that_gets_on_with_the_backlog_of_another_partition(story):
+    story.ends = [10_000, 100]
+    for _ in range(60):
+        story.join()
+        story.run(STEP_S, write=(0, 0), read=(10, 0))
+    assert [row.activity for row in story.verdicts] == ["reading", "failing"]
+
+
 @expects("stuck")
 def a_rebalance_waits_for_the_member_that_has_nothing_to_read(story):
     story.join("healthy", (0,))
@@ -752,6 +761,33 @@ def a_trim_makes_a_client_jump_to_the_end_of_a_quiet_topic(story):
         "Group g has missed 10 offsets",
     ]
     assert story.findings[0].command == ["group", "reset", "g", "--topic=orders:0", "--to-earliest"]
+
+
+@expects("deleted_unread", "GroupMissedRecords")
+def another_group_with_the_same_client_id_jumps_to_the_end(story):
+    story.ends, story.committed, story.start = [507, 17], {0: 7, 1: 17}, 17
+    story.fetch(0, 7)
+    story.fetch(0, 507)
+    story.run(MINUTE, write=(0, 0))
+    story.join()
+    story.run(STEP_S, write=(0, 0))
+    story.fetch(0, 7)
+    story.fetch(0, 17)
+    story.run(2 * MINUTE, write=(0, 0), read=ALL)
+
+
+@expects("deleted_unread skipped", "GroupMissedRecords GroupSkippedRecords")
+def a_client_jumps_to_the_end_twice_without_a_commit(story):
+    story.ends, story.committed, story.start = [507, 17], {0: 7, 1: 17}, 17
+    for _ in range(2):
+        story.run(2 * STEP_S, write=(50, 0))
+        story.join()
+        story.fetch(0, 7)
+        story.fetch(0, story.ends[0])
+        story.run(STEP_S, write=(0, 0))
+        story.leave()
+    story.run(MINUTE, write=(0, 0))
+    assert story.findings[0].title == "Group g has skipped 690 records"
 
 
 def stop_with_a_partition_that_has_no_commit(story):

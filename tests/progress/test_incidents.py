@@ -215,7 +215,7 @@ def test_commands_console_and_metrics_give_the_same_states(users, run):
     eventually(
         lambda: in_rules <= set(re.findall(r"\n(\w+)\{", http.get("/metrics/cluster").text)), "the rules' metrics"
     )
-    (event,) = whole(http, "/api/events?match=group.deleted_unread").json()["events"]
+    (event,) = whole(http, "/api/events?match=group.deleted_unread&group=mailer").json()["events"]
     assert event["fields"] == {"group": "mailer", "topic": "mails", "offsets": 30}
 
 

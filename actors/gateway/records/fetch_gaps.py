@@ -19,7 +19,7 @@ class FetchGaps:
     """One Gateway's newest gaps. They prove that a consumer has missed records."""
 
     def __init__(self) -> None:
-        self._noted: dict[FetchGap, tuple[float, Cursor | None]] = {}
+        self._noted: dict[tuple[FetchGap, Cursor | None], float] = {}
 
     def record_out_of_range_fetch(
         self, key: Key, client_id: str, offset: int, start: int, now: float, cursor: Cursor | None = None
@@ -28,15 +28,15 @@ class FetchGaps:
         if 0 <= offset < start:
             if cursor is not None:
                 cursor.refused, cursor.resumed = offset, -1
-            self._noted[FetchGap(*key, client_id[:CLIENT_ID_MAX], offset, start)] = now, cursor
+            self._noted[FetchGap(*key, client_id[:CLIENT_ID_MAX], offset, start), cursor] = now
             if len(self._noted) > GAPS_MAX:
                 del self._noted[next(iter(self._noted))]
 
     def list_recent(self, topics: set[str], now: float) -> list[FetchGap]:
         """The gaps in the topics with these ids."""
         return [
-            replace(gap, resumed=cursor.resumed) if cursor and cursor.refused == gap.offset else gap
-            for gap, (at, cursor) in self._noted.items()
+            replace(gap, resumed=cursor.resumed if cursor and cursor.refused == gap.offset else -1, age_s=now - at)
+            for (gap, cursor), at in self._noted.items()
             if gap.topic_id in topics and now - at < KEPT_S
         ]
 
