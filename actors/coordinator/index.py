@@ -340,11 +340,12 @@ class GroupIndex:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
         assignees: list[Assignee] = []
         workers: dict[str, ShareMemberValue] = {}
-        first: dict[str, int] = {}
+        first, committed_ms = dict[str, int](), 0
         for record in assemble_group_records(self._committed_records(group)):
             match record.key, record.value:
                 case OffsetKey(partition=partition), OffsetValue() as position:
                     topics.setdefault(position.topic_id, []).append((partition, position.offset))
+                    committed_ms = max(committed_ms, position.commit_time_ms)
                     if count := position.first_partitions:
                         first[position.topic_id] = min(count, first.get(position.topic_id, count))
                 case MemberKey(member_id=member_id), MemberValue() as member:
@@ -359,7 +360,13 @@ class GroupIndex:
                 case _, ShareValue():
                     share = True
         return GroupPositions(
-            group, members, topics, share, assignees + list_worker_assignees(workers), first_partitions=first
+            group,
+            members,
+            topics,
+            share,
+            assignees + list_worker_assignees(workers),
+            first_partitions=first,
+            committed_ms=committed_ms,
         )
 
     def deleted_topic_ids(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:

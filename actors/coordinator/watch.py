@@ -65,6 +65,15 @@ class _Group:
         self.visitors: list[Assignee] = []
         self.active_at = self.reported_at = self.due_at = -math.inf
         self.unreported: Counter[tuple[str, str]] = Counter()
+        # The topics of a group whose last members the watch has not seen, with the time of its last commit.
+        self.unseen: dict[str, int] = {}
+        # The first offsets from that time on, or None if there are none.
+        self.origins: dict[Key, int | None] = {}
+
+    def update_unseen_topics(self, group: GroupPositions) -> None:
+        if self.reader.sampled_at is None and not self.unseen and not group.members and group.committed_ms:
+            self.unseen = dict.fromkeys(group.topics, group.committed_ms)
+        self.unseen = {topic_id: at_ms for topic_id, at_ms in self.unseen.items() if topic_id in group.topics}
 
     def is_active(self, now: float) -> bool:
         is_recent = now - self.active_at < 2 * STUCK_S or any(topic.is_here for topic in self.reader.topics.values())
@@ -78,15 +87,8 @@ class _Group:
         readers = members_by_partition(self.visitors, image) | owners
         polls = {assignee.member: assignee.poll_ms / 1000 for assignee in (*self.visitors, *group.assignees)}
         unassigned = group.members > 0 and not group.assignees
-        # A partition without a commit stays while its consumers fail, or if the group has begun to read its topic.
-        uncommitted = [
-            key
-            for key, known in self.reader.partitions.items()
-            if known.committed is None and key[0] in image.topics
-            if (known.attempts and not group.assignees) or (known.began is not None and key[0] in group.topics)
-        ]
         readings = {}
-        for key in (*offsets, *readers, *uncommitted):
+        for key in (*offsets, *readers, *self._list_uncommitted(group, image)):
             log, member = facts.logs.get(key), readers.get(key)
             readings[key] = Reading(
                 log.bounds if log else None,
@@ -97,8 +99,18 @@ class _Group:
                 at_transaction=log is not None and log.has_open_transaction_at(offsets.get(key, 0)),
                 fetches=facts.fetches.get(key, ()),
                 gaps=facts.gaps.get(key, ()),
+                origin=self.origins.get(key) if key[0] in self.unseen else None,
             )
         return readings
+
+    def _list_uncommitted(self, group: GroupPositions, image: MetadataImage) -> list[Key]:
+        """A partition without a commit stays while its consumers fail, or if the group has begun to read its topic."""
+        return [
+            key
+            for key, known in self.reader.partitions.items()
+            if known.committed is None and key[0] in image.topics
+            if (known.attempts and not group.assignees) or (key[0] in group.topics and _has_begun(known))
+        ]
 
     def read_queue(self, group: GroupPositions, image: MetadataImage, facts: Facts) -> dict[Key, Reading]:
         owners = members_by_partition(group.assignees, image)
@@ -114,6 +126,7 @@ class _Group:
         return {key: reading for key, reading in readings.items() if key[0] in image.topics}
 
     def take_sample(self, group: GroupPositions, image: MetadataImage, facts: Facts, now: float) -> None:
+        self.update_unseen_topics(group)
         readings = (self.read_queue if group.share else self.read_group)(group, image, facts)
         sample = Sample(readings, group.members, facts.awaited.get(group.group, ()))
         for key, change in self.reader.observe(sample, now).items():
@@ -161,6 +174,7 @@ class GroupWatch:
             return
         group = self.groups[name] = _Group(ReaderWatch(), is_stored=is_stored)
         if before is not None:
+            group.update_unseen_topics(before)
             group.reader.partitions = {
                 (topic_id, partition): PartitionWatch(offset, assigned=before.members > 0)
                 for topic_id, positions in before.topics.items()
@@ -228,6 +242,20 @@ class GroupWatch:
         found = (entry for entries in active for entry in entries if entry[0] in logs)
         return sorted({key[0] for key, known in found if known.wants_fetches(logs[key].start)})
 
+    def list_missing_origins(self) -> list[tuple[str, Key, int]]:
+        """The groups that have returned to a partition without a commit, with the time from which records waited."""
+        return [
+            (name, key, group.unseen[key[0]])
+            for name, group in self.groups.items()
+            if group.unseen
+            for key, known in group.reader.partitions.items()
+            if known.lacks_origin and key[0] in group.unseen and key not in group.origins
+        ]
+
+    def add_origin(self, name: str, key: Key, offset: int) -> None:
+        """The answer for one of ``list_missing_origins``; -1 if no record is that new."""
+        self.groups[name].origins[key] = None if offset < 0 else offset
+
     def list_standing_groups(self) -> list[str]:
         """The groups whose standstill a rebalance may explain."""
         groups = ((name, group.reader) for name, group in self.groups.items() if not group.is_queue)
@@ -294,6 +322,10 @@ class GroupWatch:
         absent_ms = 0 if group.members else max((entry[2].absent_ms for entry in histories), default=0)
         usually_present = any(topic.is_often_here(now) for topic in reader.topics.values())
         return replace(group, histories=histories, absent_ms=absent_ms, usually_present=usually_present)
+
+
+def _has_begun(known: PartitionWatch) -> bool:
+    return known.began is not None or known.awaits_first_fetch
 
 
 def _rank_empty_group(group: _Group) -> tuple[bool, bool, float]:

@@ -81,6 +81,8 @@ class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
     usually_present: bool = False
     # By topic id: the group begins the partitions from this number on at their first record.
     first_partitions: dict[str, int] = {}
+    # The time of its last commit.
+    committed_ms: int = 0
 
 
 class PositionsListed(Message, frozen=True, kw_only=True):
@@ -126,6 +128,8 @@ class GatherLogs(Message, frozen=True, kw_only=True):
     gaps: bool = False
     # Asks instead for the figures of these queues, as ``QueuesDescribed``.
     queues: list[str] = []
+    # Asks instead for the first offsets from these times on, as ``LogsDescribed.offsets``.
+    since: list[tuple[tuple[str, int], int]] = []
 
 
 class FetchGap(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -229,6 +233,8 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     timestamps: list[tuple[tuple[str, int, int], int]] = []
     gaps: list[FetchGap] = []
     fetches: list[tuple[tuple[str, int], list[Fetch]]] = []
+    # In the order of ``GatherLogs.since``: -1 for no such record, and None if the leader does not answer.
+    offsets: list[int | None] = []
 
 
 class DescribeSyncs(Message, frozen=True, kw_only=True):

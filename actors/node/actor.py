@@ -456,13 +456,7 @@ class NodeShell(Shell):
 
     @handles(m.GatherLogs)
     async def _on_gather_logs(self, lane: Lane, request: int, message: m.GatherLogs) -> m.Message:
-        if message.queues:
-            return m.QueuesDescribed(entries=(await self.monitor.offsets.gather_queue_entries(set(message.queues)))[0])
-        if message.gaps:
-            return await self.monitor.offsets.gather_out_of_range_fetches(message.topics)
-        return m.LogsDescribed(
-            logs=list((await self.monitor.offsets.gather_log_ends(message.topics, background=True)).values())
-        )
+        return await self.monitor.offsets.gather_for_index(message)
 
     @handles(m.DescribeSyncs)
     async def _describe_disk_sync_times(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:

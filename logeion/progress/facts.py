@@ -89,6 +89,8 @@ class Reading(msgspec.Struct, frozen=True):
     fetches: Sequence[Fetch] = ()
     gaps: Sequence[Gap] = ()
     jobs: Jobs | None = None
+    # The first record that came after the group's last commit. It is needed only while the watch ``lacks_origin``.
+    origin: int | None = None
 
 
 class Sample(msgspec.Struct, frozen=True):

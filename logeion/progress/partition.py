@@ -40,6 +40,8 @@ class Context(NamedTuple):
     busy: dict[Member | None, float]
     # The members that a rebalance has waited for unusually long.
     awaited: Sequence[Member]
+    # The reader's last sample, or else the beginning of its run.
+    sampled_at: float
 
 
 class _Arrival(NamedTuple):
@@ -110,7 +112,17 @@ class PartitionWatch:
     def wants_fetches(self, start: int) -> bool:
         """Whether the next sample, in which the log begins at ``start``, needs the fetches and the gaps."""
         is_overtaken = self._restart_offset is not None and max(self._restart_offset, self.read_to) < start
-        return is_overtaken or self._arrival is not None or (self.assigned and self.was_behind) or self.is_suspect
+        return is_overtaken or self.awaits_first_fetch or (self.assigned and self.was_behind) or self.is_suspect
+
+    @property
+    def awaits_first_fetch(self) -> bool:
+        """Whether it is yet to be seen where a member without a commit has begun."""
+        return self._arrival is not None
+
+    @property
+    def lacks_origin(self) -> bool:
+        """Whether it is also unknown where that member should have begun."""
+        return self._arrival is not None and self._arrival.expected is None
 
     @property
     def can_lose_records(self) -> bool:
@@ -168,7 +180,7 @@ class PartitionWatch:
         return 0 if self.log is None else self.losses.record_deleted(known, deleted, now)
 
     def _count_losses(self, reading: Reading, log: Bounds, context: Context, now: float) -> tuple[int, int]:
-        missed, skipped = 0, self._follow_first_fetch(reading.fetches, log, context, now)
+        missed, skipped = 0, self._follow_first_fetch(reading, log, context, now)
         for gap in self._list_own_gaps(reading, now):
             deleted, passed = self.losses.record_gap(gap, self.read_to, log.start, now)
             missed, skipped = missed + deleted, skipped + passed
@@ -207,19 +219,21 @@ class PartitionWatch:
         is_idle = reading.committed == self.committed and now - self.moved_at >= interval.patience_s
         return is_idle and self.is_behind(interval, now) and self.state != "not_committing"
 
-    def _follow_first_fetch(self, fetches: Sequence[Fetch], log: Bounds, context: Context, now: float) -> int:
+    def _follow_first_fetch(self, reading: Reading, log: Bounds, context: Context, now: float) -> int:
         """Without a commit, the member's first fetch shows where it has begun. Returns what it has skipped."""
         if (arrival := self._arrival) is None:
             return 0
-        firsts = {fetch.first for fetch in _of_member(fetches, arrival.member) if now - fetch.first_s >= arrival.at}
+        fetches = _of_member(reading.fetches, arrival.member)
+        firsts = {fetch.first for fetch in fetches if now - fetch.first_s >= arrival.at}
         if len(firsts) != 1:
             self._arrival = arrival if now - self._member_at < FETCHES_S else None
             return 0
         self._arrival, (first,) = None, firsts
         self.began = first if self.committed is None else self.began
-        if arrival.expected is None or not context.has_commits or arrival.member.is_cli_consumer:
+        expected = reading.origin if arrival.expected is None else arrival.expected
+        if expected is None or not context.has_commits or arrival.member.is_cli_consumer:
             return 0
-        return self.losses.record_skipped(max(arrival.expected, log.start), min(first, log.end - log.trailing), now)
+        return self.losses.record_skipped(max(expected, log.start), min(first, log.end - log.trailing), now)
 
     # Consumers
 
@@ -227,7 +241,7 @@ class PartitionWatch:
         """Take over who reads. Returns how long the records waited if the same consumer has committed, or else 0."""
         waited_s, member = 0.0, reading.member
         if member or reading.assigned:
-            waited_s = self._update_member(member, now)
+            waited_s = self._update_member(member, context.sampled_at, now)
         elif change.read > 0 and not self.assigned and reading.jobs is None:
             waited_s = self._record_unassigned_commit(members, context.interval, now)
         self.moved_at = now if change.read or self._sampled_at == -math.inf else self.moved_at
@@ -237,16 +251,17 @@ class PartitionWatch:
         self._sampled_at = now
         return waited_s if change.read > 0 else 0.0
 
-    def _update_member(self, member: Member | None, now: float) -> float:
+    def _update_member(self, member: Member | None, sampled_at: float, now: float) -> float:
         is_new = member is not None and member != self.member
         self._is_new_run = now - self.consumer_at > NEW_RUN_S and not self.assigned
         if self.standstill_at is not None:
             self.assigned_s += min(now - self._sampled_at, STUCK_S if self.assigned else SLACK_S)
             self.attempts += is_new
+        if self.position is None and self.log and not self.lag:
+            self.began = self.log.start  # an empty log leaves no choice
         if member is not None and is_new:
             if self.committed is None:
-                since = self._sampled_at - SLACK_S if self.member or self.began is not None else -math.inf
-                self._arrival = _Arrival(member, since, self.began)
+                self._arrival = _Arrival(member, sampled_at - SLACK_S, self.began)
             self.member, self._member_at, self.is_read_by_command = member, now, member.is_cli_consumer
             self._before_member_at = self._sampled_at
         return 0.0 if is_new else self.assigned_s

@@ -44,17 +44,7 @@ class ReaderWatch:
 
     def observe(self, sample: Sample, now: float) -> dict[Key, Change]:
         """Take one sample. Returns what has changed in each partition whose leader has answered."""
-        self.partitions = {
-            key: self.partitions.get(key) or PartitionWatch(reading.committed, by_command=self.past.by_command)
-            for key, reading in sample.partitions.items()
-        }
-        if self.sampled_at is None and not sample.members and self.past.has_just_committed:
-            for partition in self.partitions.values():
-                partition.expect_unassigned_commit(now)
-        self._awaited_at = {member: self._awaited_at.get(member, now) for member in sample.awaited}
-        self._awaited = [member for member, at in self._awaited_at.items() if now - at >= SUSPECT_S]
-        has_commits = any(reading.committed is not None for reading in sample.partitions.values())
-        context = Context(self._interval, has_commits, {}, self._awaited)
+        context = self._begin_sample(sample, now)
         in_trend = [key for key, partition in self.partitions.items() if self._is_in_trend(partition, now)]
         changes = self._update_partitions(sample, context, now)
         for key, change in changes.items():
@@ -65,6 +55,20 @@ class ReaderWatch:
         self.members, self.sampled_at = sample.members, now
         self._left_at = None if sample.members else self._left_at
         return changes
+
+    def _begin_sample(self, sample: Sample, now: float) -> Context:
+        self.partitions = {
+            key: self.partitions.get(key) or PartitionWatch(reading.committed, by_command=self.past.by_command)
+            for key, reading in sample.partitions.items()
+        }
+        if self.sampled_at is None and not sample.members and self.past.has_just_committed:
+            for partition in self.partitions.values():
+                partition.expect_unassigned_commit(now)
+        self._awaited_at = {member: self._awaited_at.get(member, now) for member in sample.awaited}
+        self._awaited = [member for member, at in self._awaited_at.items() if now - at >= SUSPECT_S]
+        has_commits = any(reading.committed is not None for reading in sample.partitions.values())
+        sampled_at = now - (self.past.run_s or 0.0) if self.sampled_at is None else self.sampled_at
+        return Context(self._interval, has_commits, {}, self._awaited, sampled_at)
 
     def _update_partitions(self, sample: Sample, context: Context, now: float) -> dict[Key, Change]:
         changes, waited_s = {}, 0.0

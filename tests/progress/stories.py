@@ -823,6 +823,18 @@ def a_reset_brings_the_skipped_records_back(story):
     assert not story.findings
 
 
+@expects("skipped", "GroupSkippedRecords")
+def a_client_jumps_in_a_partition_that_was_empty_at_its_last_run(story):
+    story.committed = {0: 0}
+    story.join()
+    story.leave()
+    story.run(STEP_S, write=(0, 0))
+    story.run(2 * MINUTE, write=(0, 1))
+    story.join()
+    story.fetch(1, story.ends[1])
+    story.run(2 * MINUTE, write=(0, 0))
+
+
 @expects()
 def a_seek_to_the_end(story):
     story.run(10 * MINUTE)

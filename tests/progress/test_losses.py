@@ -1,5 +1,6 @@
 """Trims and commits in quick succession, on a real node."""
 
+import time
 from contextlib import closing
 
 import pytest
@@ -8,6 +9,7 @@ from confluent_kafka import Consumer
 from logeion import TopicPartition
 from tests.console.users import whole, with_users
 from tests.harness.polling import until
+from tests.steering.conftest import Commands
 
 pytestmark = pytest.mark.second_tier
 
@@ -37,3 +39,25 @@ def test_an_overtaken_consumer_has_missed_offsets_and_a_group_that_was_reset_has
             path = "/api/events?match=group.deleted_unread"
             events = until(lambda: whole(http, path).json()["events"], 60, "the event")
         assert [event["fields"] for event in events] == [{"group": "slow", "topic": "mails", "offsets": 30}]
+
+
+def test_a_jump_in_a_partition_without_a_commit_counts_the_records_since_the_groups_last_commit(tmp_path):
+    """The watch has seen no earlier member, as after a restart."""
+    with with_users(tmp_path, 1, {}) as users:
+        users.nodes.topic(2, name="mails")
+        http, now_ms = users.with_token(), int(time.time() * 1000)
+        with users.root.producer() as producer:
+            producer.send("mails", b"before its time", partition=1, timestamp_ms=now_ms - 60_000).result()
+            users.admin.commit_group_offsets("g", {TopicPartition("mails", 0): 0})
+            for _ in range(7):
+                producer.send("mails", b"waits", partition=1, timestamp_ms=now_ms + 600_000)
+        with closing(Consumer({"group.id": "g", "bootstrap.servers": users.nodes.bootstrap})) as consumer:
+            consumer.subscribe(["mails"])
+            (found,) = until(
+                lambda: consumer.poll(0.3) or whole(http, "/api/attention").json()["rows"], 60, "a finding"
+            )
+        assert found["title"] == "Group g has skipped 7 records"
+        run = Commands(users.nodes.bootstrap)
+        run(found["next"].removeprefix("logeion ") + " --yes")
+        assert users.admin.group_offsets("g")[TopicPartition("mails", 1)] == 1
+        until(lambda: not whole(http, "/api/attention").json()["rows"], 60, "the finding's end")

@@ -10,6 +10,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from itertools import starmap
 
 from msgspec.structs import replace
 
@@ -148,6 +149,23 @@ class OffsetsGathering(Component):
             {} if topics == [] else await self.query_nodes(m.DescribeLogs(topics=topics, background=background), LOGS_S)
         )
         return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
+
+    async def gather_for_index(self, asked: m.GatherLogs) -> m.Message:
+        """The facts that a group index needs for a sample."""
+        if asked.queues:
+            return m.QueuesDescribed(entries=(await self.gather_queue_entries(set(asked.queues)))[0])
+        if asked.since:
+            return m.LogsDescribed(logs=[], offsets=await asyncio.gather(*starmap(self._find_offset, asked.since)))
+        if asked.gaps:
+            return await self.gather_out_of_range_fetches(asked.topics)
+        return m.LogsDescribed(logs=list((await self.gather_log_ends(asked.topics, background=True)).values()))
+
+    async def _find_offset(self, key: Key, since_ms: int) -> int | None:
+        if (state := self._peers.image().partition(*key)) is None:
+            return None
+        leader, question = m.leader_socket_name(*key), m.FindOffset(epoch=state.leader_epoch, timestamp=since_ms)
+        found = await self._peers.try_request(state.leader, leader, question, m.OffsetFound, LOGS_S)
+        return None if found is None else found.offset
 
     async def gather_out_of_range_fetches(self, topics: list[str]) -> m.LogsDescribed:
         """The recent fetches of deleted offsets in the topics with these ids, from all nodes that answer."""
