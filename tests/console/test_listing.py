@@ -33,7 +33,9 @@ def test_the_whole_list_is_sorted_before_a_page_is_cut_and_unknown_values_come_l
     assert "".join(row["name"] for page in pages for row in page["rows"]) == names
 
 
-@pytest.mark.parametrize("sort", ["colour", "topics", "name.upper", "__doc__", "name.__doc__", ",", "--name"])
+@pytest.mark.parametrize(
+    "sort", ["colour", "topics", "name.upper", "__doc__", "name.__doc__", ",", "--name", "name,name,name,name,name"]
+)
 def test_only_texts_and_numbers_of_the_rows_sort(sort: str) -> None:
     node = NodeRow(node=1, host="h", port=1, rack=None, state="running", leads=0, replicas=0)
     for rows in (ROWS, [node]):

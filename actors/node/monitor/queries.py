@@ -17,6 +17,8 @@ Row = TypeVar("Row")
 LAST = 10**18 - 1
 # The rows in the field ``largest`` of a list.
 LARGEST = 5
+# Each field of ``sort``, and each part of its path, costs one pass over the rows.
+SORT_PARTS_MAX = 4
 # Each part of a field's path costs one pass over the value.
 DEPTH_MAX = 16
 Number = Annotated[int, Meta(ge=0, le=LAST)]
@@ -53,10 +55,14 @@ class Listing(Query, frozen=True):
         fields, descending = self.sort.removeprefix("-"), self.sort.startswith("-")
         if fields in ("", "rank"):
             return rows[::-1] if descending else rows
-        paths = [field.split(".") for field in fields.split(",")]
-        keyed = [([_sort_value(row, path) for path in paths], row) for row in rows]
-        known = sorted((pair for pair in keyed if None not in pair[0]), key=lambda pair: pair[0], reverse=descending)
-        return [row for _, row in known] + [row for key, row in keyed if None in key]
+        if fields.count(",") + fields.count(".") >= SORT_PARTS_MAX:
+            raise HttpError(400, f"bad query: `sort` must name at most {SORT_PARTS_MAX} fields")
+        order = list(range(len(rows)))
+        for field in reversed(fields.split(",")):
+            values = _read_column(rows, field)
+            known = sorted([at for at in order if values[at] is not None], key=values.__getitem__, reverse=descending)
+            order = known + [at for at in order if values[at] is None]
+        return [rows[at] for at in order]
 
     def without_order(self) -> Listing:
         """The query, for a list of which the node knows only one page. Raises ``HttpError``."""
@@ -77,15 +83,20 @@ def _words(text: str) -> str:
     return f" {' '.join(text.lower().replace('_', ' ').replace('-', ' ').split())} "
 
 
-def _sort_value(value: Any, path: list[str]) -> Any:
-    for name in path:
-        if isinstance(value, dict):
-            value = value.get(name, ...)
-        elif value is not None:
-            value = ... if name.startswith("_") else getattr(value, name, ...)
-    if not isinstance(value, str | int | float | None):
-        raise HttpError(400, f"bad query: `sort` must name a text or a number of the rows, and not {'.'.join(path)!r}")
-    return value.lower() if isinstance(value, str) else value
+def _read_column(rows: Sequence[Any], field: str) -> Sequence[Any]:
+    """Each row's value, as a key for sorting. No function is called for each row, because a list may be long."""
+    for name in field.split("."):
+        attribute = "" if name.startswith("_") else name
+        rows = [
+            row if row is None else row.get(name, ...) if type(row) is dict else getattr(row, attribute, ...)
+            for row in rows
+        ]
+    kinds = set(map(type, rows)) - {type(None)}
+    if kinds == {str}:
+        return [value and value.lower() for value in rows]
+    if not kinds <= {int, float, bool}:
+        raise HttpError(400, f"bad query: `sort` must name a text or a number of the rows, and not {field!r}")
+    return rows
 
 
 class Named(Listing, frozen=True, kw_only=True):
