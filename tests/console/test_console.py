@@ -250,12 +250,13 @@ def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Clus
 
 
 def test_a_queue_is_shown_with_its_counts(page: Page, nodes: Cluster) -> None:
+    age = re.compile(r"\d (m?s|min|h|days)$")
     with busy_queue(nodes, "mail"):
         page.goto("/")
         click(page, "Queues")
-        expect(row(page, "mail").locator("td.number")).to_have_text(["1", "4", "3", "2", "1", "0"])
+        expect(row(page, "mail").locator("td.number")).to_have_text(["1", "4", "3", "2", "1", "0", age])
         click(page, "mail")
-        expect(row(page, "mail-0").locator("td.number")).to_have_text(["5", "4", "3", "2", "1", "0"])
+        expect(row(page, "mail-0").locator("td.number")).to_have_text(["5", "4", "3", "2", "1", "0", age])
         page.set_viewport_size(PHONE)
         assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
 
