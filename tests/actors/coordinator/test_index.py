@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
@@ -110,7 +111,7 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     index = indexed(group.log, others)
     first = finish(index.list_group_offsets(ListPositions(), 0))
     assert first.more and (first.groups[0].group, first.groups[0].members, first.groups[0].topics) == ("g", 2, {})
-    assert first.groups[8] == GroupPositions("other-00007", 0, {TOPIC_ID: [(0, 7)]})
+    assert replace(first.groups[8], committed_ms=0) == GroupPositions("other-00007", 0, {TOPIC_ID: [(0, 7)]})
     rest = finish(index.list_group_offsets(ListPositions(after=first.groups[-1].group), 0))
     assert not rest.more
     assert [group.group for group in first.groups + rest.groups] == sorted(index.groups)
