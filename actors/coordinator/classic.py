@@ -81,6 +81,8 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     """The member's epoch in the consumer group that this group was before (``SavedMember``). It is as good as the
     generation until the next generation begins, because no other member has got this member's partitions.
     Invariant: behind < generation; -1 if there is no such epoch."""
+    replaced: tuple[str, str] = ("", "")
+    """The client id and host that had this static member's place before. They are not in the log."""
 
     @property
     def has_parked_request(self) -> bool:
@@ -194,7 +196,7 @@ class ClassicGroup:
         member.refuse_parked_requests(FENCED_INSTANCE, step)
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
         unchanged = brought is not None and self._same_subscription(member.protocol_metadata(self.protocol), brought)
-        member.member_id = fresh_id
+        member.member_id, member.replaced = fresh_id, (member.client_id, member.client_host)
         self.members[fresh_id] = member
         self.static[request.instance_id] = fresh_id
         if old_id in self.unsynced:
@@ -606,6 +608,7 @@ class ClassicGroup:
 
     def describe(self) -> m.GroupDescribed:
         settled = self.state is State.STABLE
+        assigner = self.leader if self.state is State.COMPLETING else None
         return m.GroupDescribed(
             group=self.group,
             group_type="classic",
@@ -618,6 +621,7 @@ class ClassicGroup:
                     m.DescribedMember,
                     metadata=member.protocol_metadata(self.protocol) if settled else b"",
                     assignment=member.assignment if settled else b"",
+                    awaited=member.joining is None if self.state is State.PREPARING else member.member_id == assigner,
                 )
                 for member in self.members.values()
             ],

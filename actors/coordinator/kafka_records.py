@@ -28,6 +28,7 @@ from .records import (
     SavedMember,
     ShareMemberValue,
     ShareValue,
+    Tenure,
     Value,
     convert_struct,
 )
@@ -42,6 +43,7 @@ class Part(NamedTuple):
     key: kafka.AnyKey
     value: Any
     extra: bytes = b""
+    first_partitions: int = 0
 
 
 class _MemberExtra(msgspec.Struct, array_like=True):
@@ -53,11 +55,13 @@ class _MemberExtra(msgspec.Struct, array_like=True):
 class _ClassicExtra(msgspec.Struct, array_like=True):
     assigned: bool
     members: list[_MemberExtra]
+    tenure: Tenure | None = None
 
 
 class _ConsumerExtra(msgspec.Struct, array_like=True):
     assignor: str
     topics: dict[str, tuple[str, int]]
+    tenure: Tenure | None = None
 
 
 def owning_record_key(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
@@ -74,15 +78,17 @@ def split_into_kafka_records(record: GroupRecord) -> list[Part]:
     match record.key, record.value:
         case OffsetKey() as key, OffsetValue() as saved:
             value = kafka.OffsetCommit(saved.offset, saved.leader_epoch, saved.metadata, saved.commit_time_ms)
-            return [Part(kafka.OfPartition(key.group, key.topic, key.partition), value, bytes.fromhex(saved.topic_id))]
+            place = kafka.OfPartition(key.group, key.topic, key.partition)
+            return [Part(place, value, bytes.fromhex(saved.topic_id), saved.first_partitions)]
         case GroupKey(group), ClassicValue() as classic:
             return [_classic_group_to_kafka(group, classic)]
         case GroupKey(group), ConsumerValue() as consumer:
             return _consumer_group_to_kafka(group, consumer)
         case MemberKey(group, member_id), MemberValue() as member:
             return _consumer_member_to_kafka(kafka.OfMember(group, member_id), member)
-        case GroupKey(group), ShareValue(group_epoch, topics):
-            return [Part(kafka.OfGroup(group), kafka.ShareGroupMetadata(group_epoch), msgspec.msgpack.encode(topics))]
+        case GroupKey(group), ShareValue(group_epoch, topics, tenure):
+            head = kafka.ShareGroupMetadata(group_epoch, tenure=msgspec.msgpack.encode(tenure) if tenure else None)
+            return [Part(kafka.OfGroup(group), head, msgspec.msgpack.encode(topics))]
         case MemberKey(group, member_id), ShareMemberValue() as worker:
             return [_share_member_to_kafka(kafka.OfMember(group, member_id), worker)]
     return []
@@ -98,9 +104,11 @@ def merge_kafka_records(parts: Sequence[Part]) -> Value | None:
             leader_epoch=first.leader_epoch,
             metadata=first.metadata,
             topic_id=parts[0].extra.hex(),
+            first_partitions=parts[0].first_partitions,
         )
     if type(first) is kafka.ShareGroupMetadata:
-        return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]))
+        tenure = msgspec.msgpack.decode(first.tenure, type=Tenure) if first.tenure else None
+        return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]), tenure)
     if type(first) is kafka.ShareMemberMetadata:
         return _share_member_from_kafka(first, parts[0].extra)
     of = {type(part.value): part for part in parts}
@@ -135,7 +143,9 @@ def _classic_group_to_kafka(group: str, value: ClassicValue) -> Part:
     metadata = kafka.GroupMetadata(
         value.protocol_type, value.generation, value.protocol, value.leader or None, value.time_ms, members
     )
-    return Part(kafka.OfGroup(group), metadata, msgspec.msgpack.encode(_ClassicExtra(value.assigned, extras)))
+    return Part(
+        kafka.OfGroup(group), metadata, msgspec.msgpack.encode(_ClassicExtra(value.assigned, extras, value.tenure))
+    )
 
 
 def _classic_group_from_kafka(part: Part) -> ClassicValue:
@@ -149,6 +159,7 @@ def _classic_group_from_kafka(part: Part) -> ClassicValue:
         leader=value.leader or "",
         assigned=extra.assigned,
         members=[_to_saved_member(*pair) for pair in zip(value.members, extra.members, strict=True)],
+        tenure=extra.tenure,
     )
 
 
@@ -170,7 +181,10 @@ def _to_saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedM
 
 
 def _consumer_group_to_kafka(group: str, value: ConsumerValue) -> list[Part]:
-    key, extra = kafka.OfGroup(group), msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics))
+    key, extra = (
+        kafka.OfGroup(group),
+        msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics, value.tenure)),
+    )
     parts = [Part(key, kafka.ConsumerGroupMetadata(value.group_epoch), extra)]
     for member_id, topics in value.targets.items():
         target = kafka.TargetMember([kafka.Partitions(topic.topic_id, topic.partitions) for topic in topics])
@@ -191,6 +205,7 @@ def _consumer_group_from_kafka(head: Part, target: kafka.TargetMetadata, parts: 
             if type(part.key) is kafka.OfMember
         },
         topics=extra.topics,
+        tenure=extra.tenure,
     )
 
 

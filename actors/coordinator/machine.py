@@ -35,9 +35,12 @@ from .records import (
     OffsetKey,
     ShareMemberValue,
     ShareValue,
+    Tenure,
 )
+from .refusals import REFUSALS, describe_refusal
 from .share import SHARE, ShareGroup, validate_heartbeat_request
 from .step import Known, Now, PendingRecords, Step, Token
+from .tenure import update_tenure
 
 Request = (
     m.JoinGroup
@@ -80,6 +83,7 @@ class GroupMachine:
         self.expiry_delay: ExpiryDelay = ExpiryDelay(settings.offsets_retention_ms)
         self.surplus_since_ms: int | None = None
         """The group's last use, if the group must go because of ``groups.idle_max``."""
+        self._tenure: Tenure | None = None
         self._check_at = math.inf
         self._patterns = Patterns()
 
@@ -123,7 +127,26 @@ class GroupMachine:
         step = Step()
         if (answer := self._dispatch_request(token, request, now, fresh_id, step)) is not None:
             step.queue_reply(token, answer)
+        for asker, reply in step.replies:
+            code = getattr(reply, "code", 0) if asker == token else 0
+            if code in REFUSALS and (refusal := describe_refusal(self.group, self.membership, request, code)):
+                step.causes.append(refusal)
         self._downgrade_if_only_classic(now, step)
+        return step if isinstance(request, m.CommitOffsets) else self._add_tenure(step, now)
+
+    def _add_tenure(self, step: Step, now: Now) -> Step:
+        """Note in the group's own record, under each protocol, since when it has members or has none."""
+        group, had_members = self.membership, self._tenure is not None and not self._tenure.left_ms
+        if step.records and isinstance(group, ShareGroup) and bool(group.members) != had_members:
+            # A worker that comes or goes changes only its own record.
+            step.records.append(GroupRecord(GroupKey(self.group), ShareValue(group.group_epoch, group.topics)))
+        for at, record in enumerate(step.records):
+            if self.membership is None:
+                self._tenure = None
+            elif isinstance(record.value, (ClassicValue, ConsumerValue, ShareValue)):
+                clients = (member.client_id for member in self.membership.members.values())
+                self._tenure = update_tenure(self._tenure, clients, now.wall_ms)
+                step.records[at] = GroupRecord(record.key, replace(record.value, tenure=self._tenure))
         return step
 
     def _dispatch_request(
@@ -187,7 +210,7 @@ class GroupMachine:
             expiry = self.expire_offsets(now)
             step.records += expiry.records
             step.expired = expiry.expired
-        return step
+        return self._add_tenure(step, now)
 
     def expire_offsets(self, now: Now) -> Step:
         """Drop the positions that are past their retention. An empty group without positions is deleted, too."""
@@ -231,7 +254,7 @@ class GroupMachine:
         self.topics = topics
         if isinstance(self.membership, (ConsumerGroup, ShareGroup)):
             self.membership.on_topics_changed(topics, now, step)
-        return step
+        return self._add_tenure(step, now)
 
     def prematch_topic_patterns(self, topics: Collection[str], new_pattern: str | None = None) -> Iterator[None]:
         """Match the members' patterns in steps, so that the next decision need not. One match may take milliseconds."""
@@ -268,6 +291,7 @@ class GroupMachine:
                 assert_never(record.key)
 
     def _replay_group(self, value: object) -> None:
+        self._tenure = value.tenure if isinstance(value, (ClassicValue, ConsumerValue, ShareValue)) else None
         match value:
             case None:
                 self.membership = None
@@ -449,7 +473,7 @@ class GroupMachine:
         code = 0
         if request.member_id is not None and request.member_epoch >= 0 and isinstance(self.membership, ConsumerGroup):
             code = self.membership.member_epoch_error_code(request.member_id, request.member_epoch)
-        return m.OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
+        return m.OffsetsFetched(code=code) if code else self.offsets.answer_fetch(request)
 
     def _delete_group(self, step: Step) -> int:
         if not self.exists:

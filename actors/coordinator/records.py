@@ -53,6 +53,8 @@ class OffsetValue(msgspec.Struct, frozen=True, kw_only=True, tag="o", omit_defau
     leader_epoch: int = -1
     metadata: str = ""
     topic_id: str = ""
+    first_partitions: int = 0
+    """How many partitions the topic had at the group's first commit in it; 0 if an older release has written this."""
 
 
 class SavedMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -70,6 +72,16 @@ class SavedMember(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
     """The generation that the member still knows, if it has not joined since the group had another protocol."""
 
 
+class Tenure(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A group's last time with members. ``left_ms`` is 0 while it lasts; ``pause_ms`` is -1 before the first."""
+
+    joined_ms: int
+    left_ms: int = 0
+    pause_ms: int = -1
+    by_command: bool = False
+    """Whether the last members were those of ``logeion consume``."""
+
+
 class ClassicValue(msgspec.Struct, frozen=True, kw_only=True, tag="c", omit_defaults=True, gc=False):
     """A classic generation: written when its members are complete, and again with their assignments.
 
@@ -83,6 +95,7 @@ class ClassicValue(msgspec.Struct, frozen=True, kw_only=True, tag="c", omit_defa
     leader: str = ""
     assigned: bool = False
     members: list[SavedMember] = []
+    tenure: Tenure | None = None
 
 
 class ConsumerValue(msgspec.Struct, frozen=True, kw_only=True, tag="n", omit_defaults=True, gc=False):
@@ -94,6 +107,7 @@ class ConsumerValue(msgspec.Struct, frozen=True, kw_only=True, tag="n", omit_def
     assignor: str = "uniform"
     targets: dict[str, list[TopicPartitions]] = {}
     topics: dict[str, tuple[str, int]] = {}
+    tenure: Tenure | None = None
 
 
 class MemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="m", omit_defaults=True, gc=False):
@@ -120,11 +134,12 @@ class MemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="m", omit_defau
     """Whether this static member has left for a while; older releases take it for one that is there."""
 
 
-class ShareValue(msgspec.Struct, frozen=True, tag="s", gc=False):
+class ShareValue(msgspec.Struct, frozen=True, tag="s", omit_defaults=True, gc=False):
     """A share group's epoch, and the topics in which it may have state: (id, partition count) by name."""
 
     group_epoch: int
     topics: dict[str, tuple[str, int]]
+    tenure: Tenure | None = None
 
 
 class ShareMemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="w", omit_defaults=True, gc=False):

@@ -27,7 +27,9 @@ KAFKA_FORMAT = "kafka-format"
 # The most characters that an event keeps of a client's id or reason. Java's client cuts its reasons there, too.
 TEXT_MAX = 255
 
-Cause = Literal["joined", "left", "expired", "late", "resubscribed", "rejoined", "abandoned", "topics"]
+Cause = Literal[
+    "joined", "left", "expired", "late", "resubscribed", "rejoined", "abandoned", "topics", "fenced", "refused"
+]
 
 # Gateway and Coordinator
 
@@ -150,6 +152,8 @@ class OffsetToCommit(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     topic_id: str = ""
     code: int = 0
     """Only in the answer to a fetch: why this partition has no offset."""
+    topic_partitions: int = 0
+    """Only in a commit: how many partitions the topic has."""
 
 
 class InTransaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -200,6 +204,8 @@ class OffsetsFetched(Message, frozen=True, kw_only=True):
 
     code: int = 0
     offsets: list[OffsetToCommit] = []
+    first_partitions: dict[str, int] = {}
+    """By topic id: how many partitions the topic had at the group's first commit in it."""
 
 
 class DescribeGroup(Message, frozen=True, kw_only=True):
@@ -226,6 +232,8 @@ class DescribedMember(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     target: list[TopicPartitions] = []
     classic: bool = False
     """Whether the member uses the classic protocol in a consumer group."""
+    awaited: bool = False
+    """Whether a rebalance waits for this member."""
 
 
 class GroupDescribed(Message, frozen=True, kw_only=True):
@@ -410,6 +418,8 @@ class RebalanceCaused(Message, frozen=True, kw_only=True):
     """Coordinator to Node: this ends the group's ``generation``, or group epoch. A rebalance may have several causes.
 
     ``reason`` has the client's own words (KIP-800). ``topics`` are the member's; None if they are many or unknown.
+
+    With the causes ``fenced`` and ``refused`` the group has refused the client, and goes on. ``detail`` says why.
     """
 
     group: str
@@ -421,6 +431,7 @@ class RebalanceCaused(Message, frozen=True, kw_only=True):
     timeout_ms: int = 0
     reason: str = ""
     topics: list[str] | None = []
+    detail: str = ""
 
 
 # Node, Gateways and group indexes, about which Coordinators and indexes run

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
+from logeion.log.log import Log
 from logeion.log.reading.lookup import timestamp_at_offset
 from logeion.log.reading.records_end import MayRead
 from logeion.wire.errors import StorageError
@@ -63,11 +64,22 @@ def describe_logs(
         idle_ms = shell.serving.describe_log().transaction_idle_ms if held_back else 0
         trailing = end - shell.serving.last_record_finder.offset if leads else 0
         ends = LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
+        if leads:
+            ends = _add_retention(ends, log, may_walk=not resident.loop.suspended)
         if held_back:
             markers = end - held_back - shell.serving.last_record_finder.read_committed_search.offset
             ends = replace(ends, open_producer=log.producer_states.oldest_open_txn_producer_id, stable_trailing=markers)
         logs.append(ends)
     return LogsDescribed(logs=logs, closed=closed, usage=process_usage() if asked.own else None)
+
+
+def _add_retention(ends: LogEnds, log: Log, *, may_walk: bool) -> LogEnds:
+    """The capacity follows from the average size of the local records."""
+    config, capacity = log.config, -1
+    if config.delete and config.retention_bytes >= 0 and ends.size and may_walk:
+        capacity = min(config.retention_bytes * (log.end_offset - log.segments.peekitem(0)[0]) // ends.size, 2**62)
+    retention_ms = config.retention_ms if config.delete else -1
+    return replace(ends, retention_ms=retention_ms, capacity=capacity, compacted=config.compact)
 
 
 def _serving_leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, PartitionShell]]:
@@ -89,12 +101,18 @@ def _find_timestamps(
 ) -> Iterator[tuple[tuple[str, int, int], int]]:
     """The timestamps at these offsets, as far as ``SEARCH_S`` allows."""
     shells = (shell for resident, shell in _serving_leaders(residents) if not resident.loop.suspended)
-    logs = {(shell.spec.topic_id, shell.spec.partition): shell.serving.log for shell in shells if shell.serving}
+    leaders = {(shell.spec.topic_id, shell.spec.partition): shell.serving for shell in shells if shell.serving}
     deadline = time.monotonic() + SEARCH_S
     for place in places:
-        if (log := logs.get(place[:2])) is not None:
+        if (leader := leaders.get(place[:2])) is None:
+            continue
+        if place[2] < leader.log.local_start_offset and leader.log.tier_id:
+            # No answer until Tiering has reported, because Node keeps each answer.
+            if (remote := leader.upkeep.remote_tier) is not None:
+                yield place, remote.estimate_timestamp(place[2])
+        else:
             try:
-                yield place, timestamp_at_offset(log, place[2])
+                yield place, timestamp_at_offset(leader.log, place[2])
             except StorageError:
                 yield place, -1  # readers and the scrubber report damage
             if time.monotonic() > deadline:

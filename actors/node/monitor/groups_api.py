@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
+from itertools import compress
 from operator import attrgetter
 
 import msgspec
 from msgspec.structs import asdict, replace
 
 from logeion.console.access import Need
-from logeion.console.attention import find_group_problems
-from logeion.console.progress import GroupVerdicts, Member, State, Totals, Verdict, sum_progress
+from logeion.console.labels import WORDS, add_labels, list_state_words
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
+from logeion.progress.facts import Member
+from logeion.progress.findings import find_group_problems
+from logeion.progress.verdict import GroupVerdicts, History, Totals, Verdict, sum_progress
 from logeion.wire.receipts import is_receipt_group
 
 from ... import messages as m
@@ -24,7 +29,7 @@ from ...rules.consumer_protocol import decode_assigned_topics
 from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name, partition_for_group
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC, Permissions
 from .attention_api import finding_to_json
-from .queries import Listing, Named, Query
+from .queries import LARGEST, Listing, Named, Query
 from .service import Monitor
 from .user_rights import UserRights
 from .verdicts import Offsets, assess_group_progress, redact_verdicts_for_user
@@ -34,7 +39,7 @@ INDEX_S = 2.0
 VIEWS_MAX = 8
 
 
-class GroupRow(msgspec.Struct, frozen=True, gc=False):
+class GroupRow(Totals, gc=False):
     """``committed`` is the sum of the group's offsets. ``lag`` is null while a leader does not answer.
 
     All figures are null if the group reads a topic that the user may not describe. Then it is ``hidden``.
@@ -44,14 +49,9 @@ class GroupRow(msgspec.Struct, frozen=True, gc=False):
     members: int | None
     topics: list[str]
     committed: int | None
-    lag: int | None
     # The largest lag in one partition.
     worst: int | None
     hidden: bool = False
-    progress: State = "unknown"
-    lag_ms: int | None = None
-    deleted_unread: int | None = None
-    standstill_ms: int = 0
 
 
 class GroupsQuery(Listing, frozen=True):
@@ -66,13 +66,15 @@ class ProgressQuery(Query, frozen=True):
     name: str | None = None
 
 
-class Listed(msgspec.Struct, frozen=True, gc=False):
-    """What sorting and filtering need of a group. Only the groups of one page get a whole row."""
+class Listed(msgspec.Struct, gc=False):
+    """What the list's own order needs of a group. The whole ``row`` is made when a request needs it."""
 
     order: tuple[bool, bool, bool, int, str]
     name: str
     topics: list[str]
     group: m.GroupPositions
+    lag: int | None
+    row: GroupRow | None = None
 
 
 class _Gathered:
@@ -98,7 +100,7 @@ class _Gathered:
 
 
 class GroupsApi:
-    """The routes. Standstills come first, and then the largest lag."""
+    """The routes. Standstills and risks come first, and then the largest lag."""
 
     def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], users: UserRights) -> None:
         self._users = users
@@ -120,15 +122,31 @@ class GroupsApi:
         image, rights = self._monitor.node_state.image, self._users.permissions_for(call)
         rows = await gathered.visible_rows(image, rights)
         await wait_for_time_slice()
-        match, topic = query.match.lower(), query.topic
-        if match or topic:
-            rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
         offsets = gathered.offsets
+
+        def whole_row(entry: Listed) -> GroupRow:
+            entry.row = entry.row or _group_row(image, offsets, entry.group, rights)
+            return entry.row
+
+        if query.topic:
+            rows = [row for row in rows if query.topic in row.topics]
+        if query.matches_state(*WORDS):
+            found = await map_in_time_slices(
+                lambda row: query.matches(row.name, *list_state_words(whole_row(row))), rows
+            )
+            rows = list(compress(rows, found))
+        elif query.match:
+            rows = [row for row in rows if query.matches(row.name)]
+        largest = heapq.nlargest(LARGEST, (row for row in rows if row.lag), key=attrgetter("lag"))
+        if query.sort.removeprefix("-") in ("", "rank", "name", "lag"):
+            shown: Sequence[GroupRow] = await map_in_time_slices(whole_row, query.page_of(query.sort_rows(rows)))
+        else:
+            shown = query.page_of(query.sort_rows(await map_in_time_slices(whole_row, rows)))
         left_out = offsets.left_out if rights.allows(DESCRIBE, CLUSTER) else None
-        shown = rows[query.skip : query.skip + query.limit]
         page = {
             "total": len(rows),
-            "rows": await map_in_time_slices(lambda row: _group_row(image, offsets, row.group, rights), shown),
+            "rows": await map_in_time_slices(add_labels, shown),
+            "largest": [{"name": row.name, "lag": row.lag} for row in largest],
         }
         return {**page, "complete": offsets.all_groups, "left_out": left_out, "at_ms": offsets.at_ms}
 
@@ -175,12 +193,13 @@ class GroupsApi:
         findings = list(
             map(finding_to_json, find_group_problems(query.name, verdicts, group.absent_ms, described=True))
         )
+        ends = [row.end for row in verdicts]
         owned = Counter(row.member.id for row in verdicts if row.member)
         members = [] if members_hidden else list(map(_make_member, described.members))
         verdicts.sort(key=lambda row: (not row.standstill_ms, -(row.lag or 0)))
         return {
             **query.paginate(await map_in_time_slices(_partition_row, verdicts)),
-            **asdict(Totals() if hidden else sum_progress(verdicts)),
+            **add_labels(Totals() if hidden else sum_progress(verdicts)),
             "name": query.name,
             "state": described.state,
             "type": described.group_type,
@@ -189,6 +208,7 @@ class GroupsApi:
             "hidden": hidden,
             "may": self._users.allowed_group_actions(call, query.name),
             "committed": None if hidden else sum(row.committed or 0 for row in verdicts),
+            "arrived": None if hidden or None in ends else sum(filter(None, ends)),
             "attention": findings,
             "at_ms": offsets.at_ms,
         }
@@ -221,11 +241,10 @@ def _make_list_entry(
     name = group.group
     if not rights.allows(DESCRIBE, GROUP, name):
         return None
-    if group.members or any(entry[2].attempts for entry in group.histories) or is_receipt_group(name):
+    if group.members or any(_is_notable(entry[2]) for entry in group.histories) or is_receipt_group(name):
         row = _group_row(image, offsets, group, rights)
-        return Listed(
-            (row.hidden, not row.standstill_ms, row.lag is not None, -(row.lag or 0), name), name, row.topics, group
-        )
+        order = (row.hidden, not (row.standstill_ms or row.at_risk), row.lag is not None, -(row.lag or 0), name)
+        return Listed(order, name, row.topics, group, row.lag, row)
     topics, lag, hidden, known = [], 0, False, True
     for topic_id, positions in group.topics.items():
         if (topic := image.topics.get(topic_id)) is None:
@@ -240,7 +259,11 @@ def _make_list_entry(
             else:
                 known = False
     known = known and not hidden
-    return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group)
+    return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group, lag if known else None)
+
+
+def _is_notable(history: History) -> bool:
+    return history.attempts > 0 or history.behind or history.began is not None
 
 
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:
@@ -248,7 +271,7 @@ def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, 
     verdicts, hidden, _ = redact_verdicts_for_user(assess_group_progress(image, offsets, group), rights)
     names = sorted({row.topic for row in verdicts})
     if hidden:
-        return GroupRow(group.group, None, names, None, None, None, hidden=True)
+        return GroupRow(group.group, None, names, None, None, hidden=True)
     committed = sum(row.committed or 0 for row in verdicts)
     if is_receipt_group(group.group):
         verdicts = []
@@ -257,8 +280,8 @@ def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, 
 
 
 def _partition_row(verdict: Verdict) -> dict[str, object]:
-    row = asdict(verdict)
-    del row["history"]
+    row = add_labels(verdict)
+    del row["history"], row["overdue_ms"]
     return row
 
 

@@ -7,9 +7,10 @@ group index of each offsets partition, on any host, reports the groups' committe
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from itertools import starmap
 
 from msgspec.structs import replace
 
@@ -32,7 +33,7 @@ from .verdicts import Offsets
 POSITIONS_S, LOGS_S = 4.0, 2.0
 # The logs that one question may have opened.
 OPENED_MAX = 200
-# The gaps in one message.
+# The gaps in one message, and the partitions with fetches.
 GAPS_MAX = 10_000
 
 
@@ -67,10 +68,20 @@ class OffsetsGathering(Component):
         return await self._add_log_offsets_and_details(offsets, None)
 
     async def gather_watched_group_offsets(self) -> Offsets:
-        """Only the groups that may need attention, and their logs."""
+        """Only the groups and queues that may need attention, and their logs."""
         offsets, image = await self._fetch_group_offsets(m.ListPositions(watched=True)), self._peers.image()
         topics = {entry[0] for group in offsets.groups for entry in group.histories}
+        if queues := [group for group in offsets.groups if group.share]:
+            entries, complete = await self.gather_queue_entries({queue.group for queue in queues})
+            offsets.queues, offsets.entries = queues, _group_by_queue(entries)
+            offsets.all_groups &= complete
         return await self._add_log_offsets_and_details(offsets, list(topics.intersection(image.topics)))
+
+    async def gather_quietly(self) -> Offsets:
+        """The watched groups and all open logs, for a caller that nobody waits for. No log is opened or read."""
+        offsets = await self._fetch_group_offsets(m.ListPositions(watched=True))
+        offsets.logs = await self.gather_log_ends(background=True)
+        return offsets
 
     async def _add_log_offsets_and_details(self, offsets: Offsets, topics: list[str] | None) -> Offsets:
         offsets.groups = [group for group in offsets.groups if not group.share]
@@ -86,27 +97,34 @@ class OffsetsGathering(Component):
         )
         return found
 
-    async def gather_share_group_backlogs(self) -> Backlogs:
+    async def gather_share_group_backlogs(self, *, members: bool = True) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
-        topic = self._peers.image().topic(QUEUES_TOPIC)
-        if topic is None:
+        if self._peers.image().topic(QUEUES_TOPIC) is None:
             return Backlogs()
+        listed, (entries, complete) = await asyncio.gather(
+            self._fetch_group_offsets(m.ListPositions(watched=not members)), self.gather_queue_entries()
+        )
+        queues = [group for group in listed.groups if group.share]
+        offsets = Offsets(queues=queues, entries=_group_by_queue(entries), at_ms=listed.at_ms)
+        if members:
+            await self._add_log_offsets_and_details(offsets, list({entry.topic_id for entry in entries}))
+        return Backlogs(
+            entries=entries,
+            members={queue.group: queue.members for queue in queues},
+            complete=listed.all_groups and complete,
+            offsets=offsets,
+        )
+
+    async def gather_queue_entries(self, among: set[str] | None = None) -> tuple[list[m.QueueEntry], bool]:
+        """The partitions of these queues or of all, and whether all stores have answered."""
+        topic, question = self._peers.image().topic(QUEUES_TOPIC), m.DescribeQueues(among=among)
 
         async def query_queue_store(state: PartitionChanged) -> m.QueuesDescribed | None:
             store = queue_store_socket_name(state.topic_id, state.partition)
-            return await self._peers.try_request(
-                state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S
-            )
+            return await self._peers.try_request(state.leader, store, question, m.QueuesDescribed, POSITIONS_S)
 
-        listed, stores = await asyncio.gather(
-            self._fetch_group_offsets(m.ListPositions()),
-            asyncio.gather(*map(query_queue_store, topic.partitions.values())),
-        )
-        return Backlogs(
-            entries=[entry for store in stores if store for entry in store.entries],
-            members={group.group: group.members for group in listed.groups if group.share},
-            complete=listed.all_groups and None not in stores,
-        )
+        stores = await asyncio.gather(*map(query_queue_store, topic.partitions.values() if topic else ()))
+        return [entry for store in stores if store for entry in store.entries], None not in stores
 
     async def _add_committed_offsets(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""
@@ -132,6 +150,23 @@ class OffsetsGathering(Component):
             {} if topics == [] else await self.query_nodes(m.DescribeLogs(topics=topics, background=background), LOGS_S)
         )
         return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
+
+    async def gather_for_index(self, asked: m.GatherLogs) -> m.Message:
+        """The facts that a group index needs for a sample."""
+        if asked.queues:
+            return m.QueuesDescribed(entries=(await self.gather_queue_entries(set(asked.queues)))[0])
+        if asked.since:
+            return m.LogsDescribed(logs=[], offsets=await asyncio.gather(*starmap(self._find_offset, asked.since)))
+        if asked.gaps:
+            return await self.gather_out_of_range_fetches(asked.topics)
+        return m.LogsDescribed(logs=list((await self.gather_log_ends(asked.topics, background=True)).values()))
+
+    async def _find_offset(self, key: Key, since_ms: int) -> int | None:
+        if (state := self._peers.image().partition(*key)) is None:
+            return None
+        leader, question = m.leader_socket_name(*key), m.FindOffset(epoch=state.leader_epoch, timestamp=since_ms)
+        found = await self._peers.try_request(state.leader, leader, question, m.OffsetFound, LOGS_S)
+        return None if found is None else found.offset
 
     async def gather_out_of_range_fetches(self, topics: list[str]) -> m.LogsDescribed:
         """The recent fetches of deleted offsets in the topics with these ids, from all nodes that answer."""
@@ -241,4 +276,16 @@ class OffsetsGathering(Component):
 
 
 def _merge_out_of_range_fetches(answers: Iterable[m.LogsDescribed | None]) -> m.LogsDescribed:
-    return m.LogsDescribed(logs=[], gaps=[gap for answer in answers if answer for gap in answer.gaps][:GAPS_MAX])
+    known = list(filter(None, answers))
+    gaps, fetches = (
+        [gap for answer in known for gap in answer.gaps],
+        [row for answer in known for row in answer.fetches],
+    )
+    return m.LogsDescribed(logs=[], gaps=gaps[:GAPS_MAX], fetches=fetches[:GAPS_MAX])
+
+
+def _group_by_queue(entries: Iterable[m.QueueEntry]) -> dict[str, list[m.QueueEntry]]:
+    grouped: dict[str, list[m.QueueEntry]] = defaultdict(list)
+    for entry in entries:
+        grouped[entry.group].append(entry)
+    return grouped

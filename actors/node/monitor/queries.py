@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -12,7 +12,13 @@ from logeion.console.routes import HttpError
 
 from ...metadata.image import MetadataImage, Topic
 
+Row = TypeVar("Row")
+
 LAST = 10**18 - 1
+# The rows in the field ``largest`` of a list.
+LARGEST = 5
+# Each field of ``sort``, and each part of its path, costs one pass over the rows.
+SORT_PARTS_MAX = 4
 # Each part of a field's path costs one pass over the value.
 DEPTH_MAX = 16
 Number = Annotated[int, Meta(ge=0, le=LAST)]
@@ -25,15 +31,72 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Listing(Query, frozen=True):
-    """A page of the rows whose names contain ``match``."""
+    """A page of the rows whose names contain ``match``; with ``states`` also of those whose state has these words.
+
+    ``sort`` names fields of the rows, with commas between them. ``rank`` is the list's own order, and ``-`` reverses.
+    """
 
     match: Text = ""
     skip: Number = 0
     limit: Limit = 100
+    sort: Annotated[str, Meta(max_length=100)] = ""
+    states: bool = False
+
+    def matches(self, name: str, *states: str) -> bool:
+        """Whether the row with this name and these states is asked for."""
+        return self.match.lower() in name.lower() or self.matches_state(*states)
+
+    def matches_state(self, *states: str) -> bool:
+        """Only whole words count, so that the filter "work" finds the workers and not all that is working."""
+        return self.states and any(_words(self.match) in _words(state) for state in states if state)
+
+    def sort_rows(self, rows: Sequence[Row]) -> Sequence[Row]:
+        """All rows in the asked order. Those with unknown values come last. Raises ``HttpError``."""
+        fields, descending = self.sort.removeprefix("-"), self.sort.startswith("-")
+        if fields in ("", "rank"):
+            return rows[::-1] if descending else rows
+        if fields.count(",") + fields.count(".") >= SORT_PARTS_MAX:
+            raise HttpError(400, f"bad query: `sort` must name at most {SORT_PARTS_MAX} fields")
+        order = list(range(len(rows)))
+        for field in reversed(fields.split(",")):
+            values = _read_column(rows, field)
+            known = sorted([at for at in order if values[at] is not None], key=values.__getitem__, reverse=descending)
+            order = known + [at for at in order if values[at] is None]
+        return [rows[at] for at in order]
+
+    def without_order(self) -> Listing:
+        """The query, for a list of which the node knows only one page. Raises ``HttpError``."""
+        if self.sort:
+            raise HttpError(400, "bad query: this list takes no `sort`")
+        return self
+
+    def page_of(self, rows: Sequence[Row]) -> Sequence[Row]:
+        """The asked part of these rows, which are in the asked order."""
+        return rows[self.skip : self.skip + self.limit]
 
     def paginate(self, rows: Sequence[object]) -> dict[str, object]:
         """The asked part of these rows, and the number of all."""
-        return {"total": len(rows), "rows": rows[self.skip : self.skip + self.limit]}
+        return {"total": len(rows), "rows": self.page_of(self.sort_rows(rows))}
+
+
+def _words(text: str) -> str:
+    return f" {' '.join(text.lower().replace('_', ' ').replace('-', ' ').split())} "
+
+
+def _read_column(rows: Sequence[Any], field: str) -> Sequence[Any]:
+    """Each row's value, as a key for sorting. No function is called for each row, because a list may be long."""
+    for name in field.split("."):
+        attribute = "" if name.startswith("_") else name
+        rows = [
+            row if row is None else row.get(name, ...) if type(row) is dict else getattr(row, attribute, ...)
+            for row in rows
+        ]
+    kinds = set(map(type, rows)) - {type(None)}
+    if kinds == {str}:
+        return [value and value.lower() for value in rows]
+    if not kinds <= {int, float, bool}:
+        raise HttpError(400, f"bad query: `sort` must name a text or a number of the rows, and not {field!r}")
+    return rows
 
 
 class Named(Listing, frozen=True, kw_only=True):

@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import heapq
 from collections import defaultdict
+from itertools import compress
+from operator import attrgetter
 
 import msgspec
 
 from logeion.console.access import Need
+from logeion.console.labels import add_labels, list_state_words
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
+from logeion.progress.findings import DEAD_SHARE, find_queue_problems
+from logeion.progress.verdict import Totals, Verdict, sum_progress
 
 from ... import messages as m
 from ...metadata.image import MetadataImage
 from ...rules.queue_settings import QueueSettings
 from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Permissions
+from .attention_api import finding_to_json
 from .offset_samples import Backlogs
-from .queries import Listing, Named
+from .queries import LARGEST, Listing, Named
 from .service import Monitor
 from .user_rights import UserRights
+from .verdicts import assess_queue_progress, redact_verdicts_for_user
 
 
-class QueueRow(msgspec.Struct, frozen=True, gc=False):
+class QueueRow(Totals, gc=False):
     """One share group. ``waiting`` and ``locked`` are null while an actor that knows them does not answer.
 
     All figures are null if the group reads a topic that the user may not describe. Then it is ``hidden``.
@@ -36,10 +44,15 @@ class QueueRow(msgspec.Struct, frozen=True, gc=False):
     dead: int | None
     deleted: int | None
     hidden: bool = False
+    # The jobs that were ever finished in any way, and the share of the recent ones that died.
+    finished: int | None = None
+    dead_share: float | None = None
+    # The sum of the logs' ends.
+    arrived: int | None = None
 
 
 class QueuesApi:
-    """The two routes. The most waiting records come first."""
+    """The two routes. Standstills, risks and dying jobs come first, and then the most waiting records."""
 
     def __init__(self, monitor: Monitor, users: UserRights) -> None:
         self._users = users
@@ -60,10 +73,16 @@ class QueuesApi:
         entries: dict[str, list[m.QueueEntry]] = defaultdict(list, {group: [] for group in backlogs.members})
         await map_in_time_slices(lambda entry: entries[entry.group].append(entry), backlogs.entries)
         groups = [group for group in entries if rights.allows(DESCRIBE, GROUP, group)]
-        rows = await map_in_time_slices(
-            lambda name: _queue_row(image, name, backlogs.members.get(name, 0), entries[name], rights), groups
+        known = {queue.group: queue for queue in backlogs.offsets.queues}
+
+        def build_row(name: str) -> QueueRow:
+            verdicts = assess_queue_progress(image, backlogs.offsets, known.get(name, m.GroupPositions(name, 0, {})))
+            return _queue_row(image, name, backlogs.members.get(name, 0), entries[name], verdicts, rights)
+
+        rows = await map_in_time_slices(build_row, groups)
+        rows.sort(
+            key=lambda row: (row.hidden, not _is_urgent(row), row.waiting is not None, -(row.waiting or 0), row.name)
         )
-        rows.sort(key=lambda row: (row.hidden, row.waiting is not None, -(row.waiting or 0), row.name))
         return {row.name: row for row in rows}
 
     async def _visible_queues(self, rights: Permissions) -> tuple[Backlogs, dict[str, QueueRow], int]:
@@ -74,7 +93,17 @@ class QueuesApi:
         query = call.parse_query(Listing)
         backlogs, rows, at_ms = await self._visible_queues(self._users.permissions_for(call))
         await wait_for_time_slice()
-        page = query.paginate([row for name, row in rows.items() if query.match.lower() in name.lower()])
+        found = list(rows.values())
+        if query.match:
+            kept = await map_in_time_slices(lambda row: query.matches(row.name, *list_state_words(row, "queue")), found)
+            found = list(compress(found, kept))
+        largest = heapq.nlargest(LARGEST, (row for row in found if row.waiting), key=attrgetter("waiting"))
+        shown = query.page_of(query.sort_rows(found))
+        page = {
+            "total": len(found),
+            "rows": await map_in_time_slices(lambda row: add_labels(row, "queue"), shown),
+            "largest": [{"name": row.name, "waiting": row.waiting} for row in largest],
+        }
         return {**page, "complete": backlogs.complete, "at_ms": at_ms}
 
     async def _get_queue(self, call: Call) -> object:
@@ -89,19 +118,30 @@ class QueuesApi:
         image = self._monitor.node_state.image
         entries = _visible_entries(image, [entry for entry in backlogs.entries if entry.group == query.name], rights)
         entries.sort(key=lambda entry: (-entry.waiting, image.topics[entry.topic_id].name, entry.partition))
-        partitions = [
-            {
-                **msgspec.structs.asdict(_queue_row(image, image.topics[entry.topic_id].name, 0, [entry], rights)),
-                "partition": entry.partition,
-                "start": entry.start,
-            }
-            for entry in entries[query.skip : query.skip + query.limit]
-        ]
+        known = (queue for queue in backlogs.offsets.queues if queue.group == query.name)
+        judged = assess_queue_progress(image, backlogs.offsets, next(known, m.GroupPositions(query.name, 0, {})))
+        verdicts = {(row.topic, row.partition): row for row in redact_verdicts_for_user(judged, rights).verdicts}
+
+        def partition_row(entry: m.QueueEntry) -> dict[str, object]:
+            name = image.topics[entry.topic_id].name
+            row = _queue_row(image, name, 0, [entry], [verdicts[name, entry.partition]], rights)
+            return {**add_labels(row, "queue"), "partition": entry.partition, "start": entry.start}
+
+        partitions = await map_in_time_slices(partition_row, entries)
+        findings = find_queue_problems(query.name, list(verdicts.values()), described=True)
         letters = QueueSettings.from_configs(image.config_overrides("group", query.name)).dead_letter_topic
         sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
         may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
-        queue = {**msgspec.structs.asdict(rows[query.name]), "may": may}
-        return {**queue, "total": len(entries), "rows": partitions, "complete": backlogs.complete, "at_ms": at_ms}
+        queue = {
+            **add_labels(rows[query.name], "queue"),
+            "may": may,
+            "attention": list(map(finding_to_json, findings)),
+        }
+        return {**queue, **query.paginate(partitions), "complete": backlogs.complete, "at_ms": at_ms}
+
+
+def _is_urgent(row: QueueRow) -> bool:
+    return bool(row.standstill_ms or row.at_risk or (row.dead_share or 0) >= DEAD_SHARE)
 
 
 def _visible_entries(image: MetadataImage, entries: list[m.QueueEntry], rights: Permissions) -> list[m.QueueEntry]:
@@ -110,7 +150,12 @@ def _visible_entries(image: MetadataImage, entries: list[m.QueueEntry], rights: 
 
 
 def _queue_row(
-    image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Permissions
+    image: MetadataImage,
+    name: str,
+    members: int,
+    entries: list[m.QueueEntry],
+    verdicts: list[Verdict],
+    rights: Permissions,
 ) -> QueueRow:
     known, entries = sum(entry.topic_id in image.topics for entry in entries), _visible_entries(image, entries, rights)
     topics = sorted({image.topics[entry.topic_id].name for entry in entries})
@@ -128,4 +173,8 @@ def _queue_row(
         archiving=sum(entry.archiving for entry in entries),
         dead=sum(entry.dead for entry in entries),
         deleted=None if -1 in deleted else sum(deleted),
+        finished=None if any(entry.end < 0 for entry in entries) else sum(entry.end - entry.lag for entry in entries),
+        arrived=None if any(entry.end < 0 for entry in entries) else sum(entry.end for entry in entries),
+        dead_share=next((row.history.dead_share for row in verdicts), None),
+        **msgspec.structs.asdict(sum_progress(verdicts)),
     )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import time
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -14,8 +16,16 @@ from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
-from logeion.console.progress import NO_HISTORY, GroupVerdicts, Member, assess_progress
 from logeion.console.shapes import Event
+from logeion.progress.facts import Member
+from logeion.progress.verdict import (
+    NO_HISTORY,
+    GroupVerdicts,
+    Totals,
+    adopt_dated_figures,
+    assess_progress,
+    sum_progress,
+)
 from logeion.wire.receipts import is_receipt_group
 
 T = TypeVar("T")
@@ -23,6 +33,7 @@ T = TypeVar("T")
 # A firewall may drop the connection to the admin port, and the command works without it.
 CONNECT_S, ANSWER_S = 2.0, 6.0
 REBALANCES_SHOWN = 6
+PAGE = 1000
 
 
 class _Verdicts(msgspec.Struct):
@@ -58,6 +69,28 @@ class NodeHistory:
         answers = (self._get_json("/api/progress", _Verdicts, **query) for query in queries)
         return {group.name: group for answer in answers if answer for group in answer.rows}
 
+    def fetch_group_totals(self) -> dict[str, Totals]:
+        """The node's judgement of each group that it watches."""
+        groups = self.fetch_group_progress(()).items()
+        return {name: sum_progress(group.partitions) for name, group in groups if not is_receipt_group(name)}
+
+    def fetch_queues(self) -> dict[str, dict[str, Any]]:
+        """The rows of ``/api/queues``, by name."""
+        return {row["name"]: row for page in self._list_pages("/api/queues") for row in page["rows"]}
+
+    def fetch_queue(self, name: str) -> dict[str, Any]:
+        """The answer of ``/api/queue`` with all its partitions, or an empty one."""
+        pages = list(self._list_pages("/api/queue", name=name))
+        return {**pages[0], "rows": [row for page in pages for row in page["rows"]]} if pages else {}
+
+    def _list_pages(self, path: str, **query: object) -> Iterator[dict[str, Any]]:
+        for skip in itertools.count(0, PAGE):
+            if (page := self._get_json(path, dict[str, Any], **query, skip=skip, limit=PAGE)) is None:
+                return
+            yield page
+            if skip + PAGE >= page["total"]:
+                return
+
     def fetch_rebalances(self, name: str) -> list[Event]:
         """The group's last rebalances, oldest first."""
         answer = self._get_json("/api/events", _Events, group=name, match="group.rebalance", limit=REBALANCES_SHOWN)
@@ -76,11 +109,11 @@ def _find_reachable_node(nodes: list[AdminNode]) -> AdminNode | None:
 
 
 def with_failed_partition_rows(rows: list[Row], known: GroupVerdicts | None) -> list[Row]:
-    """Also the partitions whose members failed before their first commit. Only the node knows those."""
+    """Also the partitions that wait for the group without a commit and a member. Only the node knows those."""
     listed = {(row.topic, row.partition) for row in rows}
     failed = []
     for row in known.partitions if known else ():
-        if row.standstill_ms and row.committed is None and (row.topic, row.partition) not in listed:
+        if row.committed is None and (row.topic, row.partition) not in listed:
             trailing = (row.end or 0) - (row.position or 0) - (row.lag or 0)
             failed.append(Row(row.topic, row.partition, None, row.end, None, None, None, row.position, trailing))
     return sorted(rows + failed, key=lambda row: (row.topic, row.partition))
@@ -101,10 +134,11 @@ def assess_partition_progress(info: GroupInfo, rows: list[Row], known: GroupVerd
             row.topic, row.partition, row.committed, row.log_bounds, member, history, unassigned=unassigned
         )
         if nodes and verdict.lag:
-            verdict.lag_ms, verdict.transaction = nodes.lag_ms, nodes.transaction
+            verdict = adopt_dated_figures(verdict, nodes)
         elif known is None and verdict.progress == "working":
-            verdict.progress = "unknown"  # one look cannot tell work from a standstill
+            verdict.progress = verdict.activity = "unknown"  # one look cannot tell work from a standstill
         if is_receipt_group(info.group):
             verdict.progress, verdict.lag_ms, verdict.deleted_unread = "caught_up", 0, 0
+            verdict.activity = "caught_up"
         verdicts.append(verdict)
     return GroupVerdicts(info.group, verdicts, known.absent_ms if known else 0)
