@@ -256,6 +256,7 @@ def test_one_click_on_the_overview_shows_the_member_and_its_offset(users):
         expect(page.locator(".chart").last.locator(".legend")).to_have_text(
             [re.compile(r"arrived\d"), re.compile(r"committed\d")]
         )
+        photograph("behind")
         visit(page, "groups?match=blocked")
         expect(page.locator("tbody td:first-child")).to_have_text(["ledger"])
         expect(page.locator("#health")).to_have_text(re.compile(r"^\d+ findings$"))
@@ -264,6 +265,7 @@ def test_one_click_on_the_overview_shows_the_member_and_its_offset(users):
         photograph("groups")
         page.set_viewport_size(PHONE)
         page.emulate_media(color_scheme="dark")
+        photograph("phone-groups")
         visit(page, "")
         expect(finding).to_be_visible()
         photograph("phone")

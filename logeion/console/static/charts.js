@@ -72,7 +72,7 @@ export function withPast(live, kind, name, figure) {
     if (now - at > 2 * PAST_MS) pasts.delete(other);
   }
   const past = pasts.get(key) ?? pasts.set(key, { at: -Infinity }).get(key);
-  if (now - past.at > PAST_MS) {
+  if (now - past.at > PAST_MS && !document.hidden) {
     past.at = now;
     get("history", { kind, name }).then((answer) => (past.answer = answer), () => (past.answer = null));
   }
