@@ -157,6 +157,8 @@ class DyingJobs(PilingQueue):
     """The queue's worker rejects every job."""
 
     def handle(self, number: int, record: Any) -> None:
+        if self.paused.is_set():
+            self.cured.wait()
         if not self.cured.is_set():
             record.reject("the partner does not answer")
             return

@@ -75,7 +75,7 @@ def test_the_commands_find_each_cause_and_cure_it(tmp_path: Path, titles: list[s
             incident.paused.set()
             for command in (cures := list_commands(SECTIONS[title].partition("**Cure.**")[2])):
                 type_command(cluster.bootstrap, command)
-            incident.paused.clear()
             incident.cured.set()
+            incident.paused.clear()
             if cures or isinstance(incident, incidents.StuckMember | incidents.PilingQueue):
                 assert incident.recovered.wait(WAIT_S), title
