@@ -15,8 +15,8 @@ RULES_FILE = "logeion-rules.yml"
 TARGET_LABELS = "instance, pod"
 # After a failover the figures are missing for some scrapes, and a new coordinator times a standstill from zero.
 KEEP_FIRING = "5m"
-# A new coordinator needs several commits to know a trend again, and three crashes of workers, minutes apart.
-_SLOW_ALERTS, _KEEP_SLOW = ("FallingBehind", "AtRisk", "NoProgress"), "20m"
+# A new coordinator needs several commits to know a trend again, and three crashes, which may be minutes apart.
+_SLOW_ALERTS, _KEEP_SLOW = ("FallingBehind", "AtRisk", "NoProgress", "Stuck"), "20m"
 _CLUSTER_JOB = '"logeion-cluster(/.*)?"'
 _NODE_UP = f'up{{job=~"logeion.*",job!~{_CLUSTER_JOB}}}'
 # Both jobs scrape some of the nodes.
