@@ -347,7 +347,7 @@ class GroupIndex:
                     topics.setdefault(position.topic_id, []).append((partition, position.offset))
                     committed_ms = max(committed_ms, position.commit_time_ms)
                     if count := position.first_partitions:
-                        first[position.topic_id] = min(count, first.get(position.topic_id, count))
+                        first[position.topic_id] = max(count, first.get(position.topic_id, 0))
                 case MemberKey(member_id=member_id), MemberValue() as member:
                     members += 1
                     assignees.append(make_assignee(member_id, member))

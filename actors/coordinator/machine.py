@@ -232,7 +232,7 @@ class GroupMachine:
                 expired, cause = list(self.offsets.committed), "there are more idle groups than groups.idle_max allows"
             if expired:
                 step.expired = m.OffsetsExpired(group=self.group, offsets=len(expired), cause=cause)
-            step.records += self.offsets.delete_with_tombstones(expired)
+            step.records += self.offsets.forget_positions(expired)
         if group is not None and self.has_no_members and not self.offsets:
             self._write_tombstones(step)
         return step
@@ -505,7 +505,7 @@ class GroupMachine:
         in_use = errors.GroupSubscribedToTopicError.code
         codes = [in_use if subscribed is None or topic in subscribed else 0 for topic, _ in request.partitions]
         free = [p for p, code in zip(request.partitions, codes, strict=True) if not code]
-        step.records += self.offsets.delete_with_tombstones(free)
+        step.records += self.offsets.forget_positions(free)
         return m.OffsetsDeleted(codes=codes)
 
     def describe(self) -> m.GroupDescribed:

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
+from msgspec.structs import replace
+
 from logeion.wire import errors
 
 from ..messages import FetchOffsets, OffsetsFetched, OffsetToCommit
@@ -45,7 +47,8 @@ class Offsets:
     def first_partitions(self) -> dict[str, int]:
         """By topic id: how many partitions the topic had at the group's first commit in it.
 
-        Each position carries the number on, so it lasts as long as the group has a position in the topic.
+        Each position carries the number on, so it lasts as long as the group has a position in the topic. Only
+        ``forget_positions`` raises it.
         """
         if self._first_partitions is None:
             self._first_partitions = {}
@@ -55,8 +58,8 @@ class Offsets:
 
     def _note_first_partitions(self, value: OffsetValue) -> None:
         if self._first_partitions is not None and value.first_partitions:
-            known = self._first_partitions.get(value.topic_id, value.first_partitions)
-            self._first_partitions[value.topic_id] = min(known, value.first_partitions)
+            known = self._first_partitions.get(value.topic_id, 0)
+            self._first_partitions[value.topic_id] = max(known, value.first_partitions)
 
     def commit(
         self, offsets: list[OffsetToCommit], now: Now, *, pending: bool = False
@@ -152,6 +155,30 @@ class Offsets:
         for record in records:
             self.apply_record(record)
         return records
+
+    def forget_positions(self, partitions: Collection[tuple[str, int]]) -> list[GroupRecord]:
+        """The records after which these partitions have no position, also if their topic has gained them.
+
+        A tombstone alone would put such a partition at offset 0, and the group would read all of it again. So the
+        topic's ``first_partitions`` rises above it, and the gained partitions below it get their 0 as a position.
+        """
+        records, first, gone = self.delete_with_tombstones(partitions), self.first_partitions, set(partitions)
+        ends = {topic: partition + 1 for topic, partition in sorted(gone)}
+        kept, written = self.newest_offsets, dict[tuple[str, int], OffsetValue]()
+        before = dict(first)
+        for place, value in kept.items():
+            topic, topic_id, end = place[0], value.topic_id, ends.get(place[0], 0)
+            if place not in self.in_doubt and 0 < before.get(topic_id, 0) < end:
+                written[place] = replace(value, first_partitions=end)
+            if 0 < first.get(topic_id, 0) < end:
+                start = OffsetValue(
+                    offset=0, commit_time_ms=value.commit_time_ms, topic_id=topic_id, first_partitions=end
+                )
+                gained = ((topic, number) for number in range(first[topic_id], end))
+                written |= {key: start for key in gained if key not in kept and key not in gone}
+                first[topic_id] = end
+        self.committed |= written
+        return records + [GroupRecord(OffsetKey(self.group, *place), value) for place, value in written.items()]
 
     def partitions_of_topics(self, topic_ids: Collection[str]) -> list[tuple[str, int]]:
         """The partitions whose positions were committed for topics of these ids."""

@@ -71,6 +71,15 @@ def test_only_a_group_that_had_commits_before_the_growth_gets_an_offset(node: Cl
     assert fetch(node, topic, "late", 0, 1) == [1, -1]
 
 
+def test_the_deletion_of_its_offset_ends_the_lag_in_a_new_partition(node: Cluster) -> None:
+    topic = node.topic()
+    grow(node, topic, "partial")
+    with logeion.connect(node.bootstrap) as client:
+        client.admin.delete_group_offsets("partial", [TopicPartition(topic, 1)])
+        assert client.admin.group_offsets("partial") == {TopicPartition(topic, 0): 1}
+    assert fetch(node, topic, "partial", 0, 1) == [1, -1]
+
+
 @pytest.mark.release
 def test_an_idle_group_keeps_its_start_through_a_move_of_its_coordinator_and_a_restart() -> None:
     with logeion.testing.cluster(3, {"groups.offsets_partitions": 1}) as cluster:

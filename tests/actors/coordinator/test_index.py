@@ -18,7 +18,15 @@ from logeion.actors.coordinator.stored import (
     pack_stored_records,
     unpack_stored_records,
 )
-from logeion.actors.messages import FetchOffsets, GroupEntry, GroupPositions, ListPositions, OffsetToCommit
+from logeion.actors.messages import (
+    CommitOffsets,
+    DeleteOffsets,
+    FetchOffsets,
+    GroupEntry,
+    GroupPositions,
+    ListPositions,
+    OffsetToCommit,
+)
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
@@ -146,3 +154,56 @@ def test_later_commits_keep_the_topics_size_at_the_first_commit(kafka_format: bo
         index.end_transaction(9, commit=True)
     for partitions in (None, [("t", 3)]):
         assert index.fetch_offsets(FetchOffsets(group="g", partitions=partitions)).first_partitions == {TOPIC_ID: 2}
+
+
+def commit_in_grown_topic(group: Driver, *partitions: int, size: int = 6) -> None:
+    offsets = [
+        OffsetToCommit(topic="t", partition=n, offset=7, topic_id=TOPIC_ID, topic_partitions=size) for n in partitions
+    ]
+    assert not group.ask(CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets)).code
+
+
+def list_starts(group: Driver) -> list[int | None]:
+    """Where the group begins in each of six partitions. The Coordinator and the index must agree."""
+    request = FetchOffsets(group="g")
+    answer = indexed(group.log).fetch_offsets(request)
+    assert answer == group.ask(request) == group.reborn().ask(request)
+    gained = dict.fromkeys(range(answer.first_partitions.get(TOPIC_ID, 6), 6), 0)
+    return list(map((gained | {row.partition: row.offset for row in answer.offsets}).get, range(6)))
+
+
+@pytest.mark.parametrize(
+    ("deleted", "starts"),
+    [
+        ([1], [7, None, 0, 7, 0, 0]),
+        ([3], [7, 7, 0, None, 0, 0]),
+        ([2, 4], [7, 7, None, 7, None, 0]),
+        ([0, 1, 3], [None] * 6),
+    ],
+)
+def test_a_gained_partition_whose_offset_is_deleted_has_none(deleted: list[int], starts: list[int | None]) -> None:
+    group = Driver()
+    commit_in_grown_topic(group, 0, 1, size=2)
+    commit_in_grown_topic(group, 3)
+    group.ask(DeleteOffsets(group="g", partitions=[("t", n) for n in deleted]))
+    assert list_starts(group) == starts
+
+
+def test_a_gained_partition_whose_offset_expires_is_not_read_again() -> None:
+    group = Driver(offsets_retention_ms=3_600_000)
+    commit_in_grown_topic(group, 0, size=2)
+    commit_in_grown_topic(group, 3)
+    for _ in range(6):
+        group.wait(1800)
+        commit_in_grown_topic(group, 0)
+        group.take(group.machine.expire_offsets(group.now()))
+    assert list_starts(group)[3:] == [None, 0, 0]
+
+
+def test_an_offset_in_an_open_transaction_is_not_written_again_when_another_is_deleted() -> None:
+    group = Driver()
+    commit_in_grown_topic(group, 0, 1, size=1)
+    offsets, pending = group.machine.offsets, [OffsetToCommit(topic="t", partition=0, offset=9, topic_id=TOPIC_ID)]
+    offsets.commit(pending, NOW, pending=True)
+    assert [record.value for record in offsets.forget_positions([("t", 1)])] == [None]
+    assert offsets.commit(pending, NOW)[0][0].value.first_partitions == 2
