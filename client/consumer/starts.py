@@ -49,6 +49,14 @@ class Starts:
         """Begins to fetch these partitions. Their records are ``held`` until the caller releases them."""
         consumer, controls = self._consumer, self._controls
         topics = {name: await self._cluster.topic(name) for name in dict.fromkeys(tp.topic for tp in partitions)}
+        if self._reset == "latest":
+            # Logeion gives offset 0 for a partition that a topic has gained. If that record is deleted, the reset
+            # policy would skip the others too.
+            committed = {
+                tp: stored
+                for tp, stored in committed.items()
+                if stored.offset or _partition_key(topics[tp.topic], tp.partition) in self._old
+            }
         unknown = [tp for tp in partitions if tp not in committed and self._reset != "none"]
         # All records of a partition that was added after the consumer's start are new to it.
         old = {

@@ -334,6 +334,23 @@ def test_a_partition_that_is_added_under_a_group_is_read_from_its_start(monkeypa
     run(work())
 
 
+def test_an_added_partition_at_offset_0_is_read_from_its_start_after_a_trim(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(starts, "METADATA_AGE_S", 0.05)
+
+    async def work() -> None:
+        cluster, added = cluster_of([b"before the group"]), TopicPartition("a", 1)
+        settings: dict[str, Any] = {"group_id": "g", "auto_offset_reset": "latest", "heartbeat_interval_ms": 20}
+        async with reader(cluster, **settings) as records:
+            await records.fill(0.05)
+            await until(lambda: records.assignment == [A0])
+            for value in (b"deleted", b"kept"):
+                cluster.write("a", 1, [value])
+            cluster.committed[added], cluster.starts[added], cluster.counts["a"] = 0, 1, 2
+            assert await take(records, 1) == [b"kept"]
+
+    run(work())
+
+
 def test_a_topic_that_comes_after_its_group_is_read_from_its_start(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
