@@ -122,8 +122,11 @@ class QueuesApi:
         judged = assess_queue_progress(image, backlogs.offsets, next(known, m.GroupPositions(query.name, 0, {})))
         verdicts = {(row.topic, row.partition): row for row in redact_verdicts_for_user(judged, rights).verdicts}
 
+        # A topic may be deleted while the rows are made.
+        names = {entry.topic_id: image.topics[entry.topic_id].name for entry in entries}
+
         def partition_row(entry: m.QueueEntry) -> dict[str, object]:
-            name = image.topics[entry.topic_id].name
+            name = names[entry.topic_id]
             row = _queue_row(image, name, 0, [entry], [verdicts[name, entry.partition]], rights)
             return {**add_labels(row, "queue"), "partition": entry.partition, "start": entry.start}
 
