@@ -131,9 +131,9 @@ class _Group:
         sample = Sample(readings, group.members, facts.awaited.get(group.group, ()))
         for key, change in self.reader.observe(sample, now).items():
             # A queue's own actor reports its losses.
-            if not group.share and (change.missed or change.skipped or change.read < 0):
+            if not group.share and (change.missed or change.skipped or change.rewound):
                 name = image.topics[key[0]].name
-                counts = {"deleted_unread": change.missed, "skipped": change.skipped, "rewound": -change.read}
+                counts = {"deleted_unread": change.missed, "skipped": change.skipped, "rewound": change.rewound}
                 self.unreported.update({(kind, name): count for kind, count in counts.items() if count > 0})
         if group.members or (self.changed and not self.is_stored):
             self.active_at = now

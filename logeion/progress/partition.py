@@ -29,6 +29,7 @@ class Change(NamedTuple):
     read: int = 0
     missed: int = 0
     skipped: int = 0
+    rewound: int = 0
 
 
 class Context(NamedTuple):
@@ -158,10 +159,17 @@ class PartitionWatch:
         self._saw_transaction = reading.at_transaction
         if reading.jobs is not None:
             return Change(arrived, max(0, read - missed), missed)
-        if read < 0 and self.committed is not None:
-            self.rewound, self.rewound_at, self.was_behind = -read, now, False
-            self.losses.record_reset(offset, log.start)
-        return Change(arrived, read, missed, skipped)
+        rewound = self._record_rewind(offset - read, offset, log, now) if read < 0 else 0
+        return Change(arrived, read, missed, skipped, rewound)
+
+    def _record_rewind(self, before: int, offset: int, log: Bounds, now: float) -> int:
+        """Returns the existing offsets between the two. A client may commit any number."""
+        if self.committed is None:
+            return 0
+        self.rewound = max(0, min(before, log.end) - max(offset, log.start))
+        self.rewound_at, self.was_behind = now, False
+        self.losses.record_reset(offset, log.start)
+        return self.rewound
 
     def _update_marks(self, offset: int, log: Bounds, interval: CommitInterval, now: float) -> None:
         is_late = now - self._goal_at >= 2 * interval.usual_s

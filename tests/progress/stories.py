@@ -101,9 +101,10 @@ class Story:
         """The newest member's connection asks for this offset."""
         cursors, peer = self.cursors[number], f"10.0.0.7 {client}{self.joins}"
         cursors.record_fetch(peer, client, offset, self.now)
-        self.gaps.record_out_of_range_fetch(
-            (ORDERS, number), client, offset, self.start, self.now, cursors.by_peer[peer]
-        )
+        if not self.start <= offset <= self.ends[number]:
+            self.gaps.record_out_of_range_fetch(
+                (ORDERS, number), client, offset, self.start, self.now, cursors.by_peer[peer]
+            )
 
     def write(self, counts: tuple[int, int], at: int) -> None:
         for number, count in enumerate(counts):

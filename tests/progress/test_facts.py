@@ -6,15 +6,16 @@ import msgspec
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.records.cursors import CURSORS_MAX, KEPT_S, Cursors
-from logeion.actors.gateway.records.fetch_gaps import list_fetches
+from logeion.actors.gateway.records.fetch_gaps import FetchGaps, list_fetches
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.node.monitor.verdicts import redact_verdicts_for_user
 from logeion.actors.runtime.cluster.group_positions import committed_offsets_by_partition
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, TOPIC, Access, Permissions
 from logeion.actors.settings.sections import AclsSection
-from logeion.progress.facts import Bounds, Member
+from logeion.progress.facts import Bounds, Member, Reading, Sample
 from logeion.progress.findings import Finding, find_group_problems, sort_by_urgency
+from logeion.progress.reader import ReaderWatch
 from logeion.progress.verdict import History, assess_progress
 from logeion.wire.acls import PatternType, Permission
 from tests.actors.gateway.gateway_world import ORDERS
@@ -32,6 +33,22 @@ def test_a_partition_with_too_many_connections_tells_of_none_until_the_idle_ones
         cursors.record_fetch("::ffff:10.0.0.7 99", None, offset, 10 + KEPT_S + offset)
     ((_, (fetch,)),) = list_fetches([(("t", 0), cursors)], 20 + KEPT_S)
     assert msgspec.structs.astuple(fetch) == ("", "10.0.0.7", 7, 9, 3.0, 1.0)
+
+
+def test_a_client_has_not_gone_on_at_an_offset_beyond_the_end():
+    cursors, gaps = Cursors(), FetchGaps()
+    for offset in (5, 2**63 - 1):
+        cursors.record_fetch("h 1", "app", offset, 0.0)
+        gaps.record_out_of_range_fetch(("t", 0), "app", offset, 40, 0.0, cursors.by_peer["h 1"])
+    assert [gap.resumed for gap in gaps.list_recent({"t"}, 1.0)] == [-1]
+
+
+def test_a_reset_goes_back_only_by_offsets_that_exist():
+    watch, key = ReaderWatch(), ("t", 0)
+    for now, committed in enumerate((2**63 - 1, 60)):
+        changes = watch.observe(Sample({key: Reading(LOG, committed)}), now)
+    assert watch.make_history(key, 2).rewound == 40
+    assert changes[key].rewound == 40
 
 
 def test_a_remote_record_is_dated_within_its_span():

@@ -31,6 +31,8 @@ class FetchGaps:
             self._noted[FetchGap(*key, client_id[:CLIENT_ID_MAX], offset, start), cursor] = now
             if len(self._noted) > GAPS_MAX:
                 del self._noted[next(iter(self._noted))]
+        elif cursor is not None and cursor.resumed == offset:
+            cursor.resumed = -1
 
     def list_recent(self, topics: set[str], now: float) -> list[FetchGap]:
         """The gaps in the topics with these ids."""
