@@ -171,7 +171,7 @@ tools: install ## fetch foreign clients and brokers into .tools/ and compile the
 
 WORLDS := $(addprefix sim-,cluster transaction queue mirror tiering)
 .PHONY: sim $(WORLDS) sim-group sim-consumer sim-raft sim-readers sim-planted
-sim: $(WORLDS) sim-group sim-consumer sim-raft sim-readers sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -consumer, -raft, -planted
+sim: $(WORLDS) sim-group sim-consumer sim-raft sim-readers sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -consumer, -raft, -readers, -planted
 
 $(WORLDS): sim-%: install
 	$(PY) -m tests.sim.$*_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep --go-on

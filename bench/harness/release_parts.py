@@ -4,7 +4,7 @@ from __future__ import annotations
 
 # These simulators also publish their numbers of seeds and faults.
 WORLDS = ("cluster", "transaction", "queue", "mirror", "tiering")
-SIMULATORS = (*WORLDS, "group", "consumer", "raft", "planted")
+SIMULATORS = (*WORLDS, "group", "consumer", "raft", "readers", "planted")
 PARTS = {
     "tests": ["long-tests", "bench-micro"],
     "sim": [f"sim-{name}" for name in SIMULATORS],
