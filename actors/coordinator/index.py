@@ -126,12 +126,11 @@ class GroupIndex:
             group = key.group
             if self.on_change is not None and type(key) is not OffsetKey:
                 self._regrouped.add(group)
+                if self.watch.awaits_first_members(group):
+                    self.watch.record_first_members(group, self._decode_small_group(group))
         if self.on_change is not None and group not in self.watch.groups and record.value is not None:
             # The old offsets show what a returning group has missed.
-            self.watch.watch_group(
-                group,
-                self._decode_group_offsets(group) if len(self._committed_records(group)) <= PAGE_RECORDS else None,
-            )
+            self.watch.watch_group(group, self._decode_small_group(group))
         self._invalidate_group_caches(group)
         self.groups.mark_recently_written(group)
         records = self.groups.mutable_records(group)
@@ -155,6 +154,10 @@ class GroupIndex:
         for group in dict(ended):
             self._invalidate_group_caches(group)
             self._drop_if_empty(group)
+
+    def _decode_small_group(self, group: str) -> GroupPositions | None:
+        """None for a group that is too large to decode in one step."""
+        return self._decode_group_offsets(group) if len(self._committed_records(group)) <= PAGE_RECORDS else None
 
     def _invalidate_group_caches(self, group: str) -> None:
         if self.on_change is not None and self.watch.mark_changed(group):

@@ -69,9 +69,10 @@ class _Group:
         self.unseen: dict[str, int] = {}
         # The first offsets from that time on, or None if there are none.
         self.origins: dict[Key, int | None] = {}
+        self.has_regrouped = False
 
     def update_unseen_topics(self, group: GroupPositions) -> None:
-        if self.reader.sampled_at is None and not self.unseen and not group.members and group.committed_ms:
+        if not self.has_regrouped and not group.members and group.committed_ms:
             self.unseen = dict.fromkeys(group.topics, group.committed_ms)
         self.unseen = {topic_id: at_ms for topic_id, at_ms in self.unseen.items() if topic_id in group.topics}
 
@@ -181,6 +182,17 @@ class GroupWatch:
                 for partition, offset in positions
                 if offset >= 0
             }
+
+    def awaits_first_members(self, name: str) -> bool:
+        """Whether the group is watched, and its members have not changed since."""
+        return name in self.groups and not self.groups[name].has_regrouped
+
+    def record_first_members(self, name: str, before: GroupPositions | None) -> None:
+        """The group's members are about to change. No sample may have seen its offsets ``before`` that."""
+        group = self.groups[name]
+        if before is not None:
+            group.update_unseen_topics(before)
+        group.has_regrouped = True
 
     def mark_changed(self, name: str) -> bool:
         """The group changes. Returns whether it is new or returns after a pause, so that a sample is due."""

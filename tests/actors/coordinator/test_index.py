@@ -207,3 +207,13 @@ def test_an_offset_in_an_open_transaction_is_not_written_again_when_another_is_d
     offsets.commit(pending, NOW, pending=True)
     assert [record.value for record in offsets.forget_positions([("t", 1)])] == [None]
     assert offsets.commit(pending, NOW)[0][0].value.first_partitions == 2
+
+
+def test_the_watch_learns_of_a_commit_that_no_sample_saw_before_the_first_member() -> None:
+    """It needs the time of that commit to count the records which the member skips."""
+    group, index = Driver(), indexed()
+    index.on_change = lambda: None
+    group.stable("a")
+    for record in [position("g", 7), *group.log]:
+        index.apply_record(Stored(*encode(record)))
+    assert index.watch.groups["g"].unseen == {TOPIC_ID: NOW.wall_ms}
