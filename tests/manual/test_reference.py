@@ -31,9 +31,24 @@ from tests.harness.broker import running_broker
 from tests.harness.browser import address, token
 from tests.harness.polling import until
 from tests.harness.tools import ROOT
+from tests.progress.stories import play
 
 FOLDER = ROOT / "docs/reference"
 PAGES = {path.relative_to(FOLDER).as_posix(): path.read_text(encoding="utf-8") for path in FOLDER.rglob("*.md")}
+SLOW_STORIES = (
+    "a_service_ends_and_then_the_node_restarts",
+    "a_group_is_six_days_behind_with_seven_days_of_retention",
+    "a_commit_beyond_the_end",
+    "a_client_jumps_to_the_end_twice_without_a_commit",
+    "a_queue_loses_its_only_worker",
+    "a_queue_piles_up",
+    "all_jobs_of_a_queue_die",
+    "the_workers_of_a_queue_crash_at_their_first_job",
+)
+SLOW_METRICS = (
+    *("_absent_seconds", "_present_seconds", "_at_risk", "_falling_behind_seconds"),
+    *("_beyond_end_offsets", "_skipped_records", "_dead_ratio", "queue_standstill_attempts"),
+)
 MODULES = [
     "",
     ".aio",
@@ -182,7 +197,13 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
         if title != "Alerts"
         for name, (kind, *labels, _) in rows(text).items()
     }
-    served = set()
+    # These need an incident of minutes or days. The stories give them by the node's code, on a simulated clock.
+    told = {
+        ("/metrics/cluster", series.partition("{")[0], "gauge", frozenset(re.findall(r'(\w+)="', series)))
+        for story in SLOW_STORIES
+        for series in play(story, scraped=True).series
+    }
+    served = {metric for metric in told if metric[1].endswith(SLOW_METRICS)}
 
     def scraped() -> bool:
         for path in ("/metrics", "/metrics/cluster"):

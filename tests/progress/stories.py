@@ -877,6 +877,15 @@ def the_worker_of_a_queue_hangs(story):
     story.run(15 * MINUTE)
 
 
+@expects("no_progress", "QueueNoProgress")
+def the_workers_of_a_queue_crash_at_their_first_job(story):
+    story.run(MINUTE)
+    for pause_s in (10, 20, 40, 80, 160, 300, 300):
+        story.join()
+        story.leave()
+        story.run(pause_s)
+
+
 @expects("jobs_die", "QueueJobsDie")
 def all_jobs_of_a_queue_die(story):
     story.serve(HOUR)
