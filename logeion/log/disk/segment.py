@@ -254,7 +254,7 @@ class Segment:
 
     def began_ms(self) -> int:
         """The time from which the age counts: that of the first batch, or of its write if it has no timestamp."""
-        timestamp = self.first_batch_max_timestamp()
+        timestamp = self.first_batch_max_timestamp() if self._first_timestamp is None else self._first_timestamp
         if timestamp >= 0:
             return timestamp
         if self.first_write_ms < 0:
