@@ -6,6 +6,7 @@ import logging
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.messages import Suspect
@@ -118,6 +119,8 @@ def test_a_coordinator_that_is_always_late_removes_only_the_member_that_is_gone(
     gone = scene.join()
     scene.wait(lambda: gone.owned and scene.site.settled)
     coordinator, stays = scene.coordinator(), scene.member.member_id
+    # A heartbeat waits behind a commit, which takes two turns. A member that gave up sooner would send none at all.
+    scene.site.pace = replace(PACE, answer_s=5.0)
     gone.crash()
     starve(coordinator, 0.7, 60.0)
     scene.wait(lambda: gone.member_id not in members_of(scene))

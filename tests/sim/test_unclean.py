@@ -8,11 +8,10 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller import brokers
-from tests.sim.cluster_world import ClusterWorld
 from tests.sim.stage import Stage
 from tests.sim.unclean_seeds import run_some
 from tests.sim.world.engine import Stuck
-from tests.sim.world.unclean_judge import UncleanJudge
+from tests.sim.world.unclean_judge import Awaited, Line, UncleanJudge
 
 pytestmark = pytest.mark.second_tier
 
@@ -36,10 +35,16 @@ def test_the_judge_sees_a_divergence_among_deleted_records() -> None:
     assert UncleanJudge.agreed(log, truth) == 2
 
 
-def test_the_second_of_two_unclean_leaders_may_first_follow_the_first() -> None:
-    world = ClusterWorld(9719)
-    world.live()
-    assert any(lines.superseded for lines in world.judge.lines.values())
+@pytest.mark.parametrize(("is_superseded", "held"), [(True, 3), (False, 5)])
+def test_the_second_of_two_unclean_leaders_may_first_follow_the_first(is_superseded: bool, held: int) -> None:
+    """Node 3 was elected in epoch 8, and node 4 in epoch 9. Node 4 has not heard of that, and truncates its log."""
+    stage = alone("on")
+    judge, lines = stage.judge, stage.judge._lines(stage.key)
+    lines.add(Line(stage.truth, 8))
+    lines.superseded = [Awaited(8, 3, 3)] if is_superseded else []
+    second = judge.awaited[stage.key] = Awaited(9, 4, 5)
+    judge.on_truncation(4, stage.key, 8, 3)
+    assert second.held == held
 
 
 def alone(unclean: str) -> Stage:
