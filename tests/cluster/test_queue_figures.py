@@ -58,11 +58,11 @@ def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Clust
                 "hidden": False,
                 **COUNTS,
             }
-            until(
-                lambda http=http, wanted=wanted: http.get("/api/queues").json()["rows"] == [wanted],
-                WITHIN_S,
-                "the counts",
-            )
+
+            def has_counts(http=http, wanted=wanted) -> bool:
+                return [{key: row[key] for key in wanted} for row in http.get("/api/queues").json()["rows"]] == [wanted]
+
+            until(has_counts, WITHIN_S, "the counts")
             (partition,) = http.get("/api/queue?name=mail").json()["rows"]
             assert partition.items() >= {"partition": 0, "start": 5, **COUNTS}.items()
             assert http.get("/api/queue?name=none").status_code == 404
@@ -74,7 +74,11 @@ def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Clust
                 for sample in family.samples
                 if sample.labels.get("group")
             }
+        # These depend on how long the jobs have waited.
+        for name in ("lag_seconds", "time_left_seconds", "overdue_seconds", "activity"):
+            samples.pop(f"logeion_queue_{name}", None)
         assert samples == {
+            "logeion_queue_lag_records": 7,
             "logeion_queue_members": 1,
             "logeion_queue_waiting_records": 4,
             "logeion_queue_locked_records": 3,
