@@ -9,12 +9,17 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
+import logging  # before our hook for forks: Python runs the newest hook first, and an import needs logging's lock
+import os
+import sys
+import time
 from typing import TYPE_CHECKING
 
-from .late_imports import register_fork_hook as _register_fork_hook
-
 if TYPE_CHECKING:
+    from types import FrameType
+
     from logeion.client.blocking.client import Admin as Admin
     from logeion.client.blocking.client import Client as Client
     from logeion.client.blocking.client import Consumer as Consumer
@@ -106,7 +111,10 @@ _HOMES = {
 if not TYPE_CHECKING:
     __all__ = sorted(_HOMES)
 
-_register_fork_hook()
+_FORK_WAIT_S, _POLL_S = 20.0, 0.002
+_EXECUTORS = "concurrent.futures.thread"
+# This module imports the user's program, whose body may itself wait for a thread that forks.
+_USER_CODE = "logeion.cli.kit.user_code"
 
 
 def __getattr__(name: str) -> object:
@@ -123,3 +131,56 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *_HOMES})
+
+
+def _before_fork() -> None:
+    """Waits for our imports in other threads: a child would inherit a module's lock, but not its owner."""
+    had_lock = hasattr(sys.modules.get(_EXECUTORS), "_global_shutdown_lock")
+    _wait_for_imports()
+    # That module's hooks take its lock before a fork, and release it afterwards. If they were registered during the
+    # wait, Python runs only the second one.
+    executors = sys.modules.get(_EXECUTORS)
+    lock = getattr(executors, "_global_shutdown_lock", None)
+    if lock is not None and not had_lock and hasattr(executors, "ThreadPoolExecutor"):
+        lock.acquire(timeout=_FORK_WAIT_S)
+
+
+def _wait_for_imports() -> None:
+    for _ in range(round(_FORK_WAIT_S / _POLL_S)):  # not by the clock, which a test may have frozen
+        # A thread that forks is in this module. gevent's thread ids are not those of ``_current_frames``.
+        if not any(_is_importing(frame) for frame in _list_top_frames() if frame.f_globals is not globals()):
+            return
+        time.sleep(_POLL_S)
+    logging.getLogger("logeion.client").warning(
+        "this process forks while another thread still imports a module for Logeion, so the child may hang when it "
+        "needs that module: fork before you start threads"
+    )
+
+
+def _list_top_frames() -> list[FrameType]:
+    """Before Python 3.11.8, a garbage collection inside ``_current_frames`` can deadlock the whole process."""
+    if must_pause := sys.version_info < (3, 11, 8) and gc.isenabled():
+        gc.disable()
+    try:
+        return list(sys._current_frames().values())
+    finally:
+        if must_pause:
+            gc.enable()
+
+
+def _is_importing(frame: FrameType | None) -> bool:
+    """Whether this stack runs the body of one of our modules, or an import that our code has begun."""
+    calls_importlib = False
+    while frame is not None:
+        module = str(frame.f_globals.get("__name__"))
+        package = module.partition(".")[0]
+        if package == "logeion" and module != _USER_CODE and (calls_importlib or frame.f_code.co_name == "<module>"):
+            return True
+        calls_importlib = package == "importlib"
+        frame = frame.f_back
+    return False
+
+
+# The hook is in this file, so that the package imports none of its modules before it is complete.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork)

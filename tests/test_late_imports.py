@@ -125,7 +125,11 @@ LOOP = "from logeion.client.blocking.background import get_background_loop"
             "event == 'import' and details[0] == 'cramjam.cramjam'",
         ),
         (LOOP, "get_background_loop()", "event == 'socket.__new__'"),
-        ("", "logeion.late_imports.import_for_lookups()", "event == 'import' and details[0] == 'queue'"),
+        (
+            "import logeion.late_imports",
+            "logeion.late_imports.import_for_lookups()",
+            "event == 'import' and details[0] == 'queue'",
+        ),
         pytest.param(
             "",
             "__import__('logeion.streams.cluster.stop_signals')",
