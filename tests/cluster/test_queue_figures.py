@@ -88,7 +88,7 @@ def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Clust
             "logeion_queue_deleted_records_total": 0,
         }
     shown = " ".join(run("top", "--once", "-i", "0.5s", "-b", nodes.bootstrap).split())
-    assert "QUEUE WORKERS WAITING LOCKED DELAYED DEAD mail 1 4 3 2 1" in shown
+    assert "QUEUE WORKERS WAITING LOCKED DELAYED DEAD AGE STATE mail 1 4 3 2 1" in shown
 
 
 def test_a_node_that_does_not_lead_names_the_leader(nodes: Cluster, worker: Member) -> None:
