@@ -23,7 +23,7 @@ class OpenLogs:
     """Keeps about ``most`` logs open: those that were used last (the clock algorithm)."""
 
     def __init__(self, most: int) -> None:
-        self.most = most
+        self.most: int = most
         # Whether the process ends, and has too many logs to close each cleanly in a short time.
         self.closing_many: bool = False
         self._open: OrderedDict[Idle, None] = OrderedDict()

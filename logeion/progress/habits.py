@@ -25,7 +25,7 @@ class CommitInterval:
 
     def __init__(self) -> None:
         self._waits: deque[float] = deque([0.0, 0.0], maxlen=6)
-        self.usual_s = COMMIT_S
+        self.usual_s: float = COMMIT_S
 
     def add(self, wait_s: float) -> None:
         """A commit has ended a standstill of this length."""
@@ -43,20 +43,20 @@ class Presence:
     """When a topic has had a consumer of this reader. A *service* has one for most of the time, and a *job* has not."""
 
     def __init__(self, past: Past, watched_s: float, now: float) -> None:
-        self.present_s = past.run_s or 0.0
-        self.pause_s = past.pause_s or 0.0
+        self.present_s: float = past.run_s or 0.0
+        self.pause_s: float = past.pause_s or 0.0
         self._span_s = self.present_s + self.pause_s
         is_old = self.present_s + past.absent_s > watched_s + STUCK_S
         self._before_s = 0.0 if past.pause_s is not None else BEFORE_MAX_S if past.run_s and is_old else watched_s
         self._before_s += UNKNOWN_BEFORE_S + past.absent_s if past.hides_runs else 0.0
         self._began_at = now
         # When a consumer without membership last committed, or had nothing to commit.
-        self.excused_at = -math.inf
-        self.seen_at = now - past.absent_s if past.run_s != 0 else None
+        self.excused_at: float = -math.inf
+        self.seen_at: float | None = now - past.absent_s if past.run_s != 0 else None
         # Whether it was more than a short run. Where nothing is stored, the reader may be a service.
-        self.has_settled = past.run_s is None
-        self.is_here = False
-        self.has_grown = False
+        self.has_settled: bool = past.run_s is None
+        self.is_here: bool = False
+        self.has_grown: bool = False
 
     def record_consumer(self, now: float, *, stayed: bool) -> None:
         """A consumer is there. ``stayed``: it has been there since the last call."""

@@ -42,8 +42,8 @@ class Trend:
         self.direction: Direction | None = None
         # Records in a second; None until it is known.
         self.read_rate: float | None = None
-        self.arrival_rate = 0.0
-        self.falling_s = 0.0
+        self.arrival_rate: float = 0.0
+        self.falling_s: float = 0.0
         self._points: list[_Point] = []
         self._arrived = self._read = 0
         self._began_at = self._falling_at = 0.0

@@ -14,7 +14,9 @@ class Losses:
     __slots__ = ("_missed", "_missed_until", "_skipped", "_skipped_to", "_skipped_until", "missed_to", "skipped_from")
 
     def __init__(self) -> None:
-        self._missed = self.missed_to = self._skipped = self.skipped_from = self._skipped_to = 0
+        self.missed_to: int = 0
+        self.skipped_from: int = 0
+        self._missed = self._skipped = self._skipped_to = 0
         self._missed_until = self._skipped_until = -math.inf
 
     def missed(self, now: float) -> int:

@@ -58,26 +58,29 @@ class PartitionWatch:
 
     def __init__(self, committed: int | None, *, assigned: bool = False, by_command: bool = False) -> None:
         self.state: Activity = "caught_up"
-        self.committed = committed
+        self.committed: int | None = committed
         # Where the consumer has begun without committing that, as after its reset policy.
         self.began: int | None = None
         self.log: Bounds | None = None
-        self.lag = 0
-        self.arrivals = 0.0
-        self.read_to = 0
-        self.losses = Losses()
+        self.lag: int = 0
+        self.arrivals: float = 0.0
+        self.read_to: int = 0
+        self.losses: Losses = Losses()
         self.member: Member | None = None
         self.fetch: Fetch | None = None
-        self.assigned, self.is_read_by_command = assigned, by_command
+        self.assigned: bool = assigned
+        self.is_read_by_command: bool = by_command
         # Whether the members commit here without an assignment, as processors do for their further inputs.
-        self.is_indirect = False
-        self.at_transaction = False
+        self.is_indirect: bool = False
+        self.at_transaction: bool = False
         self.standstill_at: float | None = None
-        self.assigned_s = 0.0
-        self.attempts = 0
-        self.consumer_at = self.moved_at = self.rewound_at = -math.inf
-        self.rewound = 0
-        self.was_behind = False
+        self.assigned_s: float = 0.0
+        self.attempts: int = 0
+        self.consumer_at: float = -math.inf
+        self.moved_at: float = -math.inf
+        self.rewound_at: float = -math.inf
+        self.rewound: int = 0
+        self.was_behind: bool = False
         # The end of the records at ``_goal_at``. A new goal is set when the reader reaches this one.
         self._goal, self._goal_at = 0, math.inf
         # The first sample with the present member, and the last one without it.

@@ -25,8 +25,8 @@ class ReaderWatch:
     def __init__(self) -> None:
         self.partitions: dict[Key, PartitionWatch] = {}
         self.topics: dict[str, Presence] = {}
-        self.past = Past()
-        self.members = 0
+        self.past: Past = Past()
+        self.members: int = 0
         self.sampled_at: float | None = None
         self._watched_s = 0.0
         self._interval, self._trend, self._deaths = CommitInterval(), Trend(), Deaths()
