@@ -181,10 +181,21 @@ class TrimLog(Message, frozen=True, kw_only=True):
     offset: int
 
 
+class CheckTrim(Message, frozen=True, kw_only=True):
+    """Gateway to Partition: have all in-sync replicas deleted the records below ``offset``?"""
+
+    epoch: int
+    offset: int
+
+
 class LogTrimmed(Message, frozen=True, kw_only=True):
-    """Partition to Gateway: the new start of the log, which is on disk."""
+    """Partition to Gateway: the new start of the log, which is on the leader's disk.
+
+    ``replicated``: the trim is on the disks of all in-sync replicas too.
+    """
 
     low_watermark: int
+    replicated: bool = True
 
 
 AnyPartitionMessage = (
@@ -202,5 +213,6 @@ AnyPartitionMessage = (
     | FindEpochEnd
     | EpochEndFound
     | TrimLog
+    | CheckTrim
     | LogTrimmed
 )

@@ -5,7 +5,7 @@ Receives (-> the reply, which may also be ``Refused``):
 - from Gateways and other writers: ``Append``, ``AppendCopy``, ``WriteMarker`` -> ``Appended``;
   ``OpenWriter`` -> ``WriterOpened``;
 - from readers: ``Watch`` -> ``Advanced``; ``FindOffset`` -> ``OffsetFound``; ``FindEpochEnd`` -> ``EpochEndFound``;
-- for admin requests: ``TrimLog`` -> ``LogTrimmed``; ``ListProducers`` -> ``ProducersListed``;
+- for admin requests: ``TrimLog`` or ``CheckTrim`` -> ``LogTrimmed``; ``ListProducers`` -> ``ProducersListed``;
   ``DescribeLog`` -> ``LogDescribed``;
 - from followers: ``FetchLog`` -> ``LogFetched``; ``Persisted``;
 - from Node: ``Slice`` (the partition's leader, replicas and ISR), ``Configure``.

@@ -31,6 +31,7 @@ class Follower:
 
     - ``offset``: the follower's log end at its last fetch on ``lane`` that agreed with the leader's log; -1 before.
     - ``end``: the follower's durable end; -1 if unknown.
+    - ``start``: the follower's log start at that fetch, which is on its disk; -1 before.
     - ``acknowledged``: the highest durable end that the follower's directory has had in this epoch.
     - ``lost``: the follower came back with less than ``acknowledged``, and gets nothing until it has left the ISR.
     - ``broker_epoch``, ``incarnation``: which registration of the node, and which start of its Replica, fetches.
@@ -52,6 +53,7 @@ class Follower:
         self.lane: Hashable = None
         self.offset: int = -1
         self.end: int = -1
+        self.start: int = -1
         self.acknowledged: int = -1
         self.lost: bool = False
         self.partition_epoch: int = -1

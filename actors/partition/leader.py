@@ -417,6 +417,7 @@ class LeaderService:
                 self.last_record_finder,
                 obstacle=self.disk_problem,
                 trimmed=self._on_trimmed,
+                run_effects=self._run_effects,
                 fail=self._fail_request,
             )
         return self._queries

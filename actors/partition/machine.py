@@ -42,7 +42,7 @@ from typing import Final, final
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 
-from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted, Slice, WriterOpened
+from ..messages import Advanced, Appended, FetchLog, LogTrimmed, PartitionAltered, Persisted, Slice, WriterOpened
 from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, make_refusal
 from .progress import CHECK_S, FollowerTracker, Offsets
 
@@ -448,6 +448,19 @@ class Machine:
         self.offsets.log_start, self.offsets.local_start = log_start, local_start
         if self.progress.followers:
             self.progress.on_watermark_moved(now)
+
+    def report_trim(self, ticket: Ticket, offset: int) -> list[Effect]:
+        """Answer with the log's start, and whether all in-sync replicas have deleted the records below ``offset``."""
+        effects: list[Effect] = []
+        if (error := self.leader_epoch_error(self.epoch)) is not None:
+            return [Answer(ticket, make_refusal(error, self.epoch))]
+        start = self.offsets.log_start
+        if start < offset:
+            error = errors.NotLeaderOrFollowerError(f"the leader has changed, and the new one's log begins at {start}")
+            return [Answer(ticket, make_refusal(error, self.epoch))]
+        replicated = self.progress.check_log_starts(effects, offset)
+        effects.append(Answer(ticket, LogTrimmed(low_watermark=start, replicated=replicated)))
+        return effects
 
     # Inside ---------------------------------------------------------------------------------------------------------
 

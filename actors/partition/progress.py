@@ -178,7 +178,7 @@ class FollowerTracker:
             moved = self._fetch_response_header(code=OffsetMovedToTieredStorageError.code)
             effects.append(Tell(lane, replace(moved, local_start=self._offsets.local_start)))
             return False
-        follower.offset = fetch.offset
+        follower.offset, follower.start = fetch.offset, fetch.log_start
         follower.high_watermark, follower.log_start = fetch.high_watermark, fetch.log_start
         follower.update_durable_end(min(fetch.durable_end, fetch.offset), self._offsets.end, now)
         if follower.node not in self.isr.maximal:
@@ -304,6 +304,18 @@ class FollowerTracker:
             if node not in maximal and follower.end < lowest and self._can_join_isr(follower, now):
                 lowest = follower.end
         return lowest
+
+    def check_log_starts(self, effects: list[Effect], offset: int) -> bool:
+        """Whether each follower in the maximal ISR has deleted the records below ``offset`` (L19).
+
+        Only a fetch reports a follower's log start, so the parked fetches of the others are answered.
+        """
+        behind = [each for each in self.followers.values() if each.node in self.isr.maximal and each.start < offset]
+        for follower in behind:
+            if follower.parked is not None and not follower.lost:
+                follower.parked = None
+                effects.append(Tell(follower.lane, self._fetch_response_header()))
+        return not behind
 
     def may_commit_earlier_epochs(self, effects: list[Effect], lowest: int, now: float) -> bool:
         """Whether records of earlier epochs may be committed without a record of this epoch (L16).

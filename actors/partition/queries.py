@@ -16,10 +16,10 @@ from ..component import Component, handles
 from ..lanes.lane import Lane, LaneError
 from ..messages import (
     PADDED_TO,
+    CheckTrim,
     EpochEndFound,
     FindEpochEnd,
     FindOffset,
-    LogTrimmed,
     Message,
     OffsetFound,
     SearchRemote,
@@ -30,7 +30,7 @@ from ..runtime.system import System
 from ..storage.remote_view import RemoteReads, error_from_reply
 from ..storage.upkeep import Upkeep
 from .copies import padding_end_offset
-from .effects import Ticket
+from .effects import Effect, Ticket
 from .machine import Machine
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
@@ -56,12 +56,13 @@ class Queries(Component):
         *,
         obstacle: Callable[[], str],
         trimmed: Callable[[int], None],
+        run_effects: Callable[[list[Effect]], None],
         fail: Callable[[Ticket, errors.KafkaError | errors.StorageError], None],
     ) -> None:
         super().__init__(system.loop)
         self._log, self._machine, self._upkeep = log, machine, upkeep
         self._system, self._run_dir, self._key = system, run_dir, key
-        self._obstacle, self._trimmed, self._fail = obstacle, trimmed, fail
+        self._obstacle, self._trimmed, self._run_effects, self._fail = obstacle, trimmed, run_effects, fail
         self._slow = Line(system.pacer, self.loop)
         self._records_end = records_end
         # The searches that wait for Tiering. They share a lane, which closes after the last answer.
@@ -103,6 +104,11 @@ class Queries(Component):
                 lane, request, message.epoch, self._machine.resolve_delete_records_offset(message.offset)
             )
         )
+
+    @handles(CheckTrim)
+    def _check_trim(self, lane: Lane, request: int, message: CheckTrim) -> None:
+        self._check_leader_epoch(message.epoch)
+        self._run_effects(self._machine.report_trim((lane, request), message.offset))
 
     def _check_leader_epoch(self, epoch: int) -> None:
         if (error := self._machine.leader_epoch_error(epoch)) is not None:
@@ -156,7 +162,7 @@ class Queries(Component):
             except (errors.KafkaError, errors.StorageError) as error:
                 self._fail((lane, request), error)
             else:
-                lane.reply(request, LogTrimmed(low_watermark=self._machine.offsets.log_start))
+                self._run_effects(self._machine.report_trim((lane, request), self._machine.offsets.log_start))
             go_on()
 
         yield Wait(

@@ -307,6 +307,35 @@ def test_a_follower_that_begins_anew_far_ahead_can_lead_at_once() -> None:
         assert stage.judge.replica(node, stage.truth).log_start == 45
 
 
+def test_a_confirmed_trim_is_on_the_disk_of_each_replica_that_can_lead() -> None:
+    """L19."""
+    stage = Stage()
+    stage.send(stage.producer(), 10)
+    stage.settle()
+    leader, slow = stage.leader(), stage.follower(stage.followers()[0])
+    check = m.CheckTrim(epoch=leader.machine.epoch, offset=7)
+    refusal = stage.ask(leader, check)
+    assert isinstance(refusal, m.Refused) and "the new one's log begins at 0" in refusal.reason
+    stage.hold(leader, slow, 0.5)
+    unconfirmed = m.LogTrimmed(low_watermark=7, replicated=False)
+    assert stage.ask(leader, m.TrimLog(epoch=check.epoch, offset=7)) == unconfirmed
+    stage.pause(0.2)
+    assert stage.ask(leader, check) == unconfirmed
+    for _ in range(50):
+        if stage.ask(leader, check) != unconfirmed:
+            break
+        stage.pause(0.02)
+    assert stage.ask(leader, check) == m.LogTrimmed(low_watermark=7)
+    for node in stage.hosts:
+        stage.down(node, power=True)
+    for node in stage.hosts:
+        if node != leader.host:
+            stage.hosts[node].start()
+    stage.wait(lambda: stage.leader_of(stage.truth) is not None, limit=60.0)
+    assert stage.leader().machine.offsets.log_start == 7
+    stage.calm()
+
+
 def test_a_roll_exactly_at_the_watermark_exposes_nothing() -> None:
     """KAFKA-9196."""
     stage = Stage(segment_bytes=1024)

@@ -16,6 +16,7 @@ from ..core.requests import Deadline, map_concurrently
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
 from .leader_requests import (
+    await_replicated_trim,
     call_leader_await_watermark,
     call_partition_leader,
     require_local_leader,
@@ -27,16 +28,22 @@ from .partitions import Partitions
 # OffsetForLeaderEpoch and WriteTxnMarkers carry no timeout; their clients wait 30 s.
 TIMEOUT_S = 10.0
 # The partitions that one DeleteRecords trims at once. Each trim syncs files in its worker's loop.
-# A trim that takes longer than ``STUCK_S`` waits for its leader or its followers, and no longer counts.
+# A trim that takes longer than ``STUCK_S`` waits for its leader, and no longer counts.
 TRIMS, STUCK_S = 4, 0.1
 
 
 async def delete_records(
     cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.DeleteRecordsRequest
 ) -> apis.DeleteRecordsResponse:
-    """Handler of DeleteRecords: answers each partition's new log start once that is on disk; offset -1 deletes all."""
+    """Handler of DeleteRecords: answers each partition's new log start; offset -1 deletes all.
+
+    The answer waits until that start is on the disks of all in-sync replicas (L19).
+    """
     deadline = Deadline.from_request_timeout(request.timeout_ms)
     patience = watermark_wait_deadline(deadline)
+
+    # The leaders' results that wait for followers, each with its topic's id.
+    unreplicated: list[tuple[str, apis.DeleteRecordsPartitionResult]] = []
 
     async def trim_partition(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
         name, index, offset = which
@@ -58,7 +65,17 @@ async def delete_records(
             )
         except errors.KafkaError as error:
             return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=-1, error_code=error.code)
-        return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
+        result = apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
+        if not trimmed.replicated:
+            unreplicated.append((topic.topic_id, result))
+        return result
+
+    async def await_followers(which: tuple[str, apis.DeleteRecordsPartitionResult]) -> None:
+        topic_id, result = which
+        try:
+            await await_replicated_trim(partitions, topic_id, result.partition_index, result.low_watermark, deadline)
+        except errors.KafkaError as error:
+            result.low_watermark, result.error_code = -1, error.code
 
     asked = [
         (topic.name, part.partition_index, part.offset)
@@ -81,6 +98,7 @@ async def delete_records(
             release_slot()
 
     results = iter(await map_concurrently(asked, trim_when_slot_free))
+    await map_concurrently(unreplicated, await_followers)
     return apis.DeleteRecordsResponse(
         topics=[
             apis.DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(results, len(topic.partitions))))

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from logeion.wire.buffers import Buffer
-from logeion.wire.errors import OffsetNotAvailableError, UnknownTopicOrPartitionError, for_code
+from logeion.wire.errors import OffsetNotAvailableError, RequestTimedOutError, UnknownTopicOrPartitionError, for_code
 
 from ...lanes.lane import LaneError
-from ...messages import Message
+from ...messages import CheckTrim, LogTrimmed, Message
 from ...metadata.image import PartitionChanged, Topic
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.lane_errors import PARTITION, Reply, check_reply_type, to_kafka_error
@@ -74,6 +74,20 @@ async def call_leader_await_watermark(
                 link.watermark_wait = (link.epoch, now + WATERMARK_S)
             if now >= link.watermark_wait[1] or not patience.remaining_s:
                 raise
+        await asyncio.sleep(ASK_AGAIN_S)
+
+
+async def await_replicated_trim(
+    partitions: Partitions, topic_id: str, partition: int, offset: int, deadline: Deadline
+) -> None:
+    """Wait until all in-sync replicas have deleted the records below ``offset``; raises KafkaError."""
+
+    def make(epoch: int) -> CheckTrim:
+        return CheckTrim(epoch=epoch, offset=offset)
+
+    while not (await call_partition_leader(partitions, topic_id, partition, make, LogTrimmed, deadline)).replicated:
+        if deadline.remaining_s <= ASK_AGAIN_S:
+            raise RequestTimedOutError("the leader has deleted the records, but not all in-sync replicas have yet")
         await asyncio.sleep(ASK_AGAIN_S)
 
 

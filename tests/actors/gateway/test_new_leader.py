@@ -14,7 +14,7 @@ from logeion.actors.gateway.records.admin import delete_records
 from logeion.actors.gateway.records.list_offsets import list_offsets
 from logeion.actors.lanes.lane import RefusedError
 from logeion.wire import apis
-from logeion.wire.errors import OffsetNotAvailableError
+from logeion.wire.errors import OffsetNotAvailableError, RequestTimedOutError
 from tests.actors.gateway.gateway_world import ORDERS, World
 from tests.harness.polling import until
 
@@ -53,6 +53,24 @@ def test_delete_records_waits() -> None:
     request = apis.DeleteRecordsRequest(topics=[topic], timeout_ms=30_000)
     [row] = asyncio.run(NewLeader(2).ask(delete_records, 21, 2, request))[0].topics[0].partitions
     assert (row.error_code, row.low_watermark) == (0, 42)
+
+
+@pytest.mark.parametrize(
+    ("lagging", "timeout_ms", "expected"), [(3, 30_000, (0, 42)), (10**6, 200, (RequestTimedOutError.code, -1))]
+)
+def test_delete_records_waits_for_the_followers(lagging: int, timeout_ms: int, expected: tuple[int, int]) -> None:
+    def answer(topic_id: str, index: int, message: m.Message) -> m.Message:
+        asked.append(message)
+        return m.LogTrimmed(low_watermark=42, replicated=len(asked) > lagging)
+
+    world, asked = World(), []
+    world.partition = answer
+    topic = apis.DeleteRecordsTopic(name="orders", partitions=[apis.DeleteRecordsPartition(0, -1)])
+    request = apis.DeleteRecordsRequest(topics=[topic], timeout_ms=timeout_ms)
+    [row] = asyncio.run(world.ask(delete_records, 21, 2, request))[0].topics[0].partitions
+    assert (row.error_code, row.low_watermark) == expected
+    assert asked[:2] == [m.TrimLog(epoch=3, offset=-1), m.CheckTrim(epoch=3, offset=42)]
+    assert row.error_code or len(asked) == lagging + 1
 
 
 def test_a_leader_without_its_followers_delays_requests_once_in_each_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
