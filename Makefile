@@ -280,7 +280,7 @@ kafka-peer: tools ## run the interop tests against a real Apache Kafka instead o
 client-peer: tools ## run the integration tests of the client and of streams against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
-		tests/client/test_transactions.py tests/streams/test_broker.py -k 'not queues.md'
+		tests/client/test_run.py tests/client/test_transactions.py tests/streams/test_broker.py -k 'not queues.md'
 	$(PY) -m tests.harness.peers fetch queues
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
 		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+
 # (after, end): there is no record for the program from offset ``after`` up to ``end``. A gap is replaced as a whole,
 # because the program's thread may read records while the client's thread commits.
 Gap = tuple[int, int]
@@ -67,6 +69,13 @@ class ReadProgress:
     def forget_undelivered_records(self) -> None:
         """Notes that the records which the program has not got will be fetched again."""
         self.on_batches_fetched(max(self.handed, self.gathered), -1)
+
+    def without_unfinished_records(self) -> ReadProgress:
+        """A copy for reading the unfinished records again. What is reported to this one later does not count for it."""
+        anew = copy.copy(self)
+        anew._reached, anew._fetched, anew._skipped, anew._skips = self.committable_offset, (-1, -1), (-1, -1), set()
+        anew.handed = anew.gathered = self.finished
+        return anew
 
     def mark_skipped(self, offset: int) -> None:
         """Notes that the program will not get this record. It is finished as soon as all records before it are."""

@@ -129,7 +129,8 @@ class FetchSettings(TypedDict, total=False):
     max_partition_fetch_bytes: int
     """The size limit for one partition in a fetch response. Default: ``1_048_576``."""
     buffer_bytes: int
-    """How much the consumer fetches ahead of the program. Default: ``33_554_432``."""
+    """How much the consumer fetches ahead of the program. ``run`` shares as much again among the unfinished records
+    of its partitions. Default: ``33_554_432``."""
     auto_offset_reset: Literal["earliest", "latest", "none"]
     """Where to read without a committed offset, or if the position is no longer in the log. ``"none"`` raises an error.
     Default: the oldest record if retention has deleted the position, else ``"latest"``."""
@@ -161,7 +162,8 @@ class ConsumerSettings(FetchSettings, total=False):
     heartbeat_interval_ms: int
     """For the classic protocol: the interval of heartbeats. Default: 3 s; less under ``logeion run``."""
     max_poll_interval_ms: int
-    """A member that asks for no record for this long loses its partitions. Default: ``300_000``."""
+    """A member that asks for no record for this long loses its partitions. In ``run`` it limits each handler, also
+    without a group. Default: ``300_000``."""
     max_poll_records: int
     """The default size limit of a batch of ``batches()``. Default: ``500``."""
     partition_assignment_strategy: Sequence[str]

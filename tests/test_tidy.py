@@ -37,7 +37,7 @@ MAY_CATCH_ALL = re.compile(
     r"|client/queues/(handlers|reasons)\.py"  # a job's failure does not end its worker
     r"|client/database/sql\.py"  # one record's on_commit hook does not drop those of the others
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program
-    r"|client/(net/authentication|producer/(deliveries|sender)|blocking/(producer|log_relay))\.py"
+    r"|client/(net/authentication|producer/(deliveries|sender)|blocking/(producer|log_relay|handler_threads))\.py"
 )
 
 

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from typing import Any, Generic, TypeVar, Unpack
 
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
@@ -16,12 +26,13 @@ from ..consumer import starts
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.controls import Controls
+from ..consumer.dispatcher import Dispatcher, Handlers, log
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.groupless import Groupless
-from ..consumer.handout import Ends, Gathered, Handout
+from ..consumer.handout import Ends, Gathered, Handout, refused_during_run
 from ..consumer.joining import create_member
 from ..consumer.life import Event, Life, State
-from ..consumer.member import Callback, Member
+from ..consumer.member import LAST_COMMIT_S, Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
 from ..consumer.tasks import cancel_and_wait, start_unlogged_task
 from ..errors import ArgumentError, ClosedError
@@ -32,9 +43,11 @@ from ..net.retries import retry_advice
 from ..positions import Position, TopicPartition
 from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
+from ..queues.handlers import check_handler
 from ..registry.readers import Readers
 from ..settings import ConsumerSettings, FetchSettings, validate_settings
 from ..topics import DecodeError, Record, Topic, TopicName, dead_letter_headers, raw_topic
+from .handler_tasks import HandlerTasks
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -112,6 +125,10 @@ class Subscriber(Generic[K, V]):
         self._steps: dict[str, asyncio.Task[Any]] = {}
         self.closing: Closing = Closing("consumer")
         self._spans = HandedSpans(self._group)
+        self.handler_limit_s: float = taken.get("max_poll_interval_ms", 300_000) / 1000
+        self._dispatcher: Dispatcher | None = None  # during ``run``
+        self._overdue: Collection[object] = ()  # the handlers that the last ``run`` has left running
+        self._is_stop_wanted = False
         self.member: Member | None = None
         self._assigner: Member | Groupless
         callbacks = on_assigned, on_revoked, on_lost
@@ -249,6 +266,93 @@ class Subscriber(Generic[K, V]):
             raise
         handout.refresh_finished_offsets()
         return Batch(handout.deliver_batch(gathered), self, handout.ends.copy())
+
+    async def run(self, handler: Callable[[Record[K, V]], object], *, concurrency: int) -> None:
+        """Calls ``handler`` with each record, in up to ``concurrency`` tasks at once, and in order for each key.
+
+        A key's records in one partition run one after the other. Records without a key have no order. A record is
+        finished when its handler returns. No commit passes an unfinished record, so a crash repeats those behind it.
+
+        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Unlike in ``Queue.run``,
+        a handler's error ends the call, and is raised. So is each error that a loop would raise. A handler that takes
+        longer than ``max_poll_interval_ms`` is cancelled, and the call raises DeadlineError. A cancellation cancels the
+        handlers, and waits for them. The next ``run`` or loop begins at each partition's oldest unfinished record.
+
+        Meanwhile a seek, a transaction with this consumer, and another loop raise ConfigError. Only ``on_assigned`` may
+        seek, in its new partitions. ``commit`` commits the finished records. A paused partition begins no handler.
+        """
+        check_handler(handler, may_await=True, owner="consumer")
+        self._spans.end_span()
+        crashes.register_reader(self._group, asyncio.current_task())
+        if (error := await self.run_handlers(HandlerTasks(handler, self._group or ""), concurrency)) is not None:
+            raise error
+
+    async def run_handlers(self, handlers: Handlers, concurrency: int) -> BaseException | None:
+        """Internal: ``run``, but it returns a handler's error. That may be one that would end the client's loop."""
+        concurrency = coerce_argument("run(): concurrency", concurrency, int)
+        if concurrency < 1:
+            raise ConfigError(f"concurrency={concurrency}: at least 1 handler must run")
+        self.usable()
+        self._cluster.check_here()
+        if self.closing.begun:
+            return None
+        self.refuse_during_run("another run()")
+        if self.closing.has_waiting_reads:
+            raise ConfigError("run() is not possible while another loop reads from the consumer: end that loop first")
+        for entry in self._overdue:
+            raise ConfigError(f"the handler of {entry} still runs, and run() would begin its record a second time")
+        dispatcher = self._dispatcher = Dispatcher(
+            *(self._consumer, self._handout, self._life, self._read_for_handlers, handlers),
+            group=self._group or "",
+            concurrency=concurrency,
+            limit_s=self.handler_limit_s,
+        )
+        self._overdue = dispatcher.overdue
+        if self._is_stop_wanted:
+            dispatcher.stop()
+        try:
+            with contextlib.nullcontext() if self.member is None else self.member.while_running(dispatcher):
+                error = await dispatcher.run()
+        finally:
+            self._dispatcher = None
+        if self.member is not None and self.member.auto_commit and not self.closing.begun:
+            try:
+                await self.member.commit_finished_records(LAST_COMMIT_S)
+            except LogeionError as failure:
+                log.info("a commit of group %r failed and will be repeated: %s", self._group, failure)
+        if error is None:
+            self._is_stop_wanted = False
+        return error
+
+    async def _read_for_handlers(self) -> bool:
+        with self.closing:
+            await self.fill()
+        return self._at_end
+
+    def stop(self) -> None:
+        """Makes ``run`` return. Another thread, a signal handler or a handler may call ``stop``, also before ``run``.
+
+        For up to 5 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
+        repeated later. It then waits for the running handlers, and commits unless ``enable_auto_commit`` is off.
+        Loops over the consumer do not end: use ``close`` for them.
+        """
+        self._is_stop_wanted = True
+        if (dispatcher := self._dispatcher) is not None:
+            dispatcher.stop()
+
+    @property
+    def is_running(self) -> bool:
+        """Internal: whether ``run`` is under way."""
+        return self._dispatcher is not None
+
+    def refuse_during_run(self, what: str) -> None:
+        """Internal: raises ConfigError during ``run``."""
+        if self._dispatcher is not None:
+            raise refused_during_run(what)
+
+    def _check_seek(self, partitions: Iterable[TopicPartition]) -> None:
+        if not (self.in_callback and self._consumer.held.issuperset(partitions)):
+            self.refuse_during_run("a seek")
 
     # The steps of iterating. They run on the thread of the program's own loop.
 
@@ -432,6 +536,7 @@ class Subscriber(Generic[K, V]):
 
         ``epochs`` are the leader epochs of the records before those offsets, where known.
         """
+        self.refuse_during_run("assign()")
         self._started = self._placed = self._handout.tracks = True
         self._life.on_event(Event.START, clock.now())
         self._life.on_event(Event.SETTLE, clock.now())
@@ -581,6 +686,7 @@ class Subscriber(Generic[K, V]):
         """
         if offset < 0:
             raise ConfigError(f"offset={offset}: an offset is 0 or more; seek_to_beginning() finds the first one")
+        self._check_seek([tp])
         if self._consumer.at(tp) is not None:
             self._seek(tp, offset)
         elif self._may_be_assigned(tp) and not self._life.expelled:
@@ -604,9 +710,11 @@ class Subscriber(Generic[K, V]):
 
         While the consumer has no partitions, the seek applies to the next ones that it gets.
         """
+        self._check_seek(self.assignment)
         found: dict[TopicPartition, int] = {}
         while unknown := [tp for tp in self.assignment if tp not in found]:  # a rebalance may come between
             found |= await self._consumer.offsets_at(unknown, timestamp_ms)
+        self._check_seek(self.assignment)  # ``run`` may have begun meanwhile
         if not self.assignment:
             self._life.controls.seek_to_time(timestamp_ms)
         for tp in self.assignment:
@@ -642,12 +750,16 @@ class Subscriber(Generic[K, V]):
             if paused and left is not None and before is not None and not before.gone:
                 self._handout.refetch_from(before, left)
             self._consumer.pause(tp, paused)
+            if self._dispatcher is not None:
+                self._dispatcher.set_paused(tp, paused)
 
     async def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading.
 
         A loop that reads from the consumer, or waits for a record, ends. A cancellation is raised only after all that
         is done. In a forked child process ``close`` does nothing: the consumer belongs to the parent.
+
+        During ``run`` it first does what ``stop`` does, and cancels the handlers that still run after 5 seconds.
         """
         if self._cluster.elsewhere:
             warn_close_after_fork()
@@ -655,6 +767,8 @@ class Subscriber(Generic[K, V]):
         if self.closing.begun and self.in_callback:
             return  # the first ``close`` waits for this callback
         self._spans.end_span()
+        if self._dispatcher is not None:
+            self._dispatcher.on_close()
         self._dispatch_event(Event.CLOSE)
         self._consumer.stop()
         await self.closing.close(self._close, lambda: self._dispatch_event(Event.CANCEL))
@@ -668,6 +782,8 @@ class Subscriber(Generic[K, V]):
     async def _close(self) -> None:
         self._readers.close()
         await cancel_and_wait(*self._steps.values())
+        if self._dispatcher is not None and self.member is None:  # a member waits while it sends heartbeats
+            await self._dispatcher.wait_for_handlers()
         try:
             await self._assigner.close()
         except Exception:
@@ -707,6 +823,7 @@ def transaction_source_for(consumer: Subscriber[Any, Any], owner: object = None)
     """
     if not hasattr(consumer, "member"):
         raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
+    consumer.refuse_during_run("a transaction with this consumer")
     if consumer.member is None:
         raise ConfigError("a transaction commits offsets for a group: create the consumer with group=…")
     if consumer.member.auto_commit:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack, overload
 
 from logeion.wire.errors import LogeionError
@@ -13,6 +13,7 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, check_callbacks, to_topic_objects
 from ..arguments import coerce_argument, with_argument_checks
+from ..consumer.dispatcher import DRAIN_S
 from ..consumer.forgotten import Collectable, Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
@@ -20,9 +21,11 @@ from ..consumer.spans import HandedSpans
 from ..consumer.tasks import await_shielded, start_unlogged_task
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
+from ..queues.handlers import check_handler
 from ..settings import StandaloneConsumerSettings, validate_settings
 from ..topics import Record, Topic
 from .background import Background, log, register_open_client, start_own_cluster, unregister_client
+from .handler_threads import HandlerThreads
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -57,7 +60,7 @@ class Consumer(Generic[K, V], Collectable):
 
     Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
     Leaving its ``with`` or closing the client closes it and commits the finished records. Use a consumer in one thread
-    only; ``close`` may come from any thread. Rebalance callbacks run on other threads, one at a time.
+    only; ``close`` and ``stop`` may come from any thread. Rebalance callbacks run on other threads, one at a time.
 
     A member of a group is also closed when it is garbage collected. That happens in the background, so prefer ``with``.
 
@@ -174,6 +177,7 @@ class Consumer(Generic[K, V], Collectable):
         self._core: Subscriber[K, V] = background.run_and_wait(create_subscriber())
         self._background = background
         self._own_cluster = None
+        self._group: str = settings.get("group_id") or ""
         self._watched_group = settings.get("group_id") if instance.name() else None
         self._spans = HandedSpans(settings.get("group_id"))
         self._started = False
@@ -253,6 +257,52 @@ class Consumer(Generic[K, V], Collectable):
                     )
         finally:
             del self  # a notebook keeps the traceback of an interrupt, and with it this frame
+
+    def run(self, handler: Callable[[Record[K, V]], object], *, concurrency: int) -> None:
+        """Calls ``handler`` with each record, in up to ``concurrency`` threads at once, and in order for each key.
+
+        A key's records in one partition run one after the other. Records without a key have no order. A record is
+        finished when its handler returns. No commit passes an unfinished record, so a crash repeats those behind it.
+
+        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Unlike in ``Queue.run``,
+        a handler's error ends the call, and is raised. So is each error that a loop would raise. The call first waits
+        for the running handlers, also after KeyboardInterrupt. The next ``run`` or loop begins at each partition's
+        oldest unfinished record.
+
+        If a handler takes longer than ``max_poll_interval_ms``, the call raises DeadlineError without waiting for it.
+        Its thread goes on, and until it ends another ``run`` raises ConfigError.
+
+        Meanwhile a seek, a transaction with this consumer, and another loop raise ConfigError. Only ``on_assigned`` may
+        seek, in its new partitions. Handlers may call ``commit``, which commits the finished records, and ``pause``.
+        A paused partition begins no handler.
+        """
+        check_handler(handler, may_await=False, owner="consumer")
+        self._core.usable()
+        self._before_read()
+        threads = HandlerThreads(handler, self._group, self._background.loop)
+        running: list[asyncio.Task[Any]] = []
+
+        async def run_handlers() -> BaseException | None:
+            running.extend(filter(None, [asyncio.current_task()]))
+            return await self._core.run_handlers(threads, concurrency)
+
+        try:
+            error = self._background.run_and_wait(run_handlers())
+        finally:
+            if running and not running[0].done():  # an interrupt has cancelled it, and it waits for the threads
+                self._background.run_and_wait(asyncio.wait(running))
+            threads.join()
+        if error is not None:
+            raise error
+
+    def stop(self) -> None:
+        """Makes ``run`` return. Another thread, a signal handler or a handler may call ``stop``, also before ``run``.
+
+        For up to 5 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
+        repeated later. It then waits for the running handlers, and commits unless ``enable_auto_commit`` is off.
+        Loops over the consumer do not end: use ``close`` for them.
+        """
+        self._core.stop()
 
     def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
         """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.
@@ -370,8 +420,11 @@ class Consumer(Generic[K, V], Collectable):
 
         The commit is also made during a rebalance; a warning is logged if it fails. ``on_revoked`` may take up to
         ``max_poll_interval_ms``. A second ``close`` does nothing.
+
+        During ``run`` it first does what ``stop`` does, so it also waits for the running handlers.
         """
-        self._close(CLOSE_S + self._callbacks_s)
+        handlers_s = DRAIN_S + self._core.handler_limit_s if self._core.is_running else 0.0
+        self._close(CLOSE_S + self._callbacks_s + handlers_s)
 
     def _close(self, limit_s: float) -> None:
         self._spans.end_span()

@@ -25,6 +25,11 @@ class Closing:
         self._waits: set[asyncio.Timeout] = set()
         self._ended = asyncio.Event()
 
+    @property
+    def has_waiting_reads(self) -> bool:
+        """Whether any code is inside ``interrupt_on_close``."""
+        return bool(self._waits)
+
     def raise_if_closing(self) -> None:
         """Raises ClosedError once ``close`` was called."""
         if self.begun:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Container, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Container, Coroutine, Iterable, Mapping
 from types import TracebackType
 from typing import Any, cast
 
@@ -82,13 +82,18 @@ class Consumer:
         self._fetch_max_bytes = fetch_max_bytes
         self._max_partition_fetch_bytes = max_partition_fetch_bytes
         self._partition_buffer_bytes = 2 * max_partition_fetch_bytes
-        self._buffer_bytes = buffer_bytes
+        self.buffer_bytes: int = buffer_bytes
         self._resets = Resets(cluster, auto_offset_reset, self.offsets)
         self._isolation = ISOLATION[isolation_level]
         self._rack = client_rack
         self._read_replicas = ReadReplicas()
         # Partitions whose records are not handed out yet, because a rebalance callback may still seek in them.
         self.held: set[TopicPartition] = set()
+        # During ``run``: the partitions that are neither fetched nor handed out now, and whether one has unfinished
+        # records. Its reset or its error waits for those.
+        self.blocked: set[TopicPartition] = set()
+        self.is_busy: Callable[[Position], bool] | None = None
+        self.is_interrupted: bool = False  # the waiting read, or else the next one, returns without records
         self._positions: dict[TopicPartition, Position] = {}
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
         self.ends: dict[TopicPartition, int] | None = None  # if set, where every partition stops; 0 if it is not named
@@ -205,7 +210,12 @@ class Consumer:
     def pause(self, tp: TopicPartition, paused: bool) -> None:
         """Pauses or resumes this partition. Raises KeyError if it is not assigned."""
         self._positions[tp].paused = paused
-        self._wanted.set()
+        self._wake_fetcher_and_readers()
+
+    def interrupt_read(self) -> None:
+        """Internal: ends the wait of ``getchunks``. Call it when ``blocked`` or ``is_busy`` has changed."""
+        self.is_interrupted = True
+        self._wake_fetcher_and_readers()
 
     def release(self, partitions: Iterable[TopicPartition]) -> None:
         """Internal: removes these partitions from ``held``, so that their records are handed out."""
@@ -334,7 +344,7 @@ class Consumer:
             if self._error is not None:
                 raise self._error
             if idle and self._resets.ready:
-                for before, anew in self._resets.pop_ready_resets():
+                for before, anew in self._resets.pop_ready_resets(self.is_busy):
                     if not before.gone:
                         if not before.remade:
                             anew.progress.inherit_committed_offset(before.progress)
@@ -348,6 +358,9 @@ class Consumer:
             self._raise_partition_error()  # ``take`` may have found an unreadable batch
             if self.finished:
                 return []
+            if self.is_interrupted:
+                self.is_interrupted = False
+                break
             self._arrived.clear()
             self._wanted.set()
             try:
@@ -375,7 +388,7 @@ class Consumer:
                 continue
             position = turns[0]
             tp = position.tp
-            if not position.batches or position.gone or position.paused or tp in self.held:
+            if not position.batches or position.gone or position.paused or tp in self.held or tp in self.blocked:
                 turns.popleft()
                 continue
             answer = position.batches[0]
@@ -405,6 +418,8 @@ class Consumer:
                 continue
             if position.tp in self.held:
                 continue  # ``on_assigned`` may still seek
+            if self.is_busy is not None and self.is_busy(position):
+                continue
             position.quiet_until = now + QUIET_S
             clock.Timer(position.quiet_until, self._wake_fetcher_and_readers)
             if not isinstance(error, OffsetOutOfRangeError):
@@ -449,7 +464,7 @@ class Consumer:
             at_followers: set[TopicPartition] = set()
             now = clock.now()
             for position in self._positions.values():
-                if not position.fetchable or now < position.quiet_until:
+                if not position.fetchable or now < position.quiet_until or position.tp in self.blocked:
                     continue
                 if position.buffered >= self._partition_buffer_bytes:
                     if self._is_full_and_being_read(position):
@@ -468,18 +483,27 @@ class Consumer:
                 if node != leader:
                     at_followers.add(position.tp)
                 by_node.setdefault(node, []).append(position)
-            if self._buffered < self._buffer_bytes:
-                for node, positions in by_node.items():
-                    if node not in self._fetchers:
-                        self._start_fetcher(
-                            node, self._fetch_from_broker(node, positions, at_followers, full.get(node, []))
-                        )
+            if self._buffered >= self.buffer_bytes:
+                by_node = self._fetches_beyond_full_buffer(by_node)
+            for node, positions in by_node.items():
+                if node not in self._fetchers:
+                    self._start_fetcher(
+                        node, self._fetch_from_broker(node, positions, at_followers, full.get(node, []))
+                    )
             # In a task of its own, so that partitions with a leader are fetched meanwhile.
             if leaderless and NO_LEADER not in self._fetchers:
                 self._start_fetcher(NO_LEADER, self._refresh_leaders_after_delay())
             await self._wanted.wait()
             self._wanted.clear()
             self._changed.set()
+
+    def _fetches_beyond_full_buffer(self, by_node: dict[int, list[Position]]) -> dict[int, list[Position]]:
+        """Paused and blocked partitions may fill the buffer for good. The others then fetch one response at a time."""
+        unread = sum(at.buffered for at in self._positions.values() if at.paused or at.tp in self.blocked)
+        if self._buffered - unread >= self.buffer_bytes:
+            return {}
+        empty = {node: [at for at in positions if not at.batches] for node, positions in by_node.items()}
+        return {node: positions for node, positions in empty.items() if positions}
 
     def _is_full_and_being_read(self, position: Position) -> bool:
         """Whether only its full buffer keeps this partition out of a fetch, and the program reads from that buffer."""

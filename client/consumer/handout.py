@@ -6,15 +6,16 @@ None of this waits, so a blocking consumer takes records on the program's own th
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
-from logeion.wire.errors import LogeionError
+from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.records import RAW
 
 from .. import clock, telemetry
 from ..answers import Deferred
 from ..positions import Position, TopicPartition
+from ..progress import ReadProgress
 from ..registry.readers import Read, Readers, SchemaNeededError
 from ..topics import DecodeError, Record, Topic, plain_decoders
 from .consumer import Consumer
@@ -29,6 +30,10 @@ Chunk = tuple[Position, deque[Any], bool, Deferred]
 NONE_DEFERRED: Deferred = Deferred(RAW)
 # How many deferred records are decoded at once. With a few headers each, they still begin no garbage collection.
 RUN = 125
+
+
+def refused_during_run(what: str) -> ConfigError:
+    return ConfigError(f"{what} is not possible during run(): call stop(), and wait until run() has returned")
 
 
 class Gathered:
@@ -66,6 +71,7 @@ class Handout(Generic[K, V]):
         self.tracks: bool = group is not None  # whether finished records can be committed
         self.lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self.dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
+        self.is_reserved: bool = False  # ``run`` takes all records
 
     def add_topics(self, topics: Sequence[Topic[K, V]]) -> None:
         self._topics |= {topic.name: topic for topic in topics}
@@ -88,8 +94,12 @@ class Handout(Generic[K, V]):
 
     @property
     def has_unpaused_records(self) -> bool:
-        """Whether a record of a partition waits that is not paused."""
-        return any((records or later.count) and not (at.gone or at.paused) for at, records, _, later in self._chunks)
+        """Whether a record of a partition waits that is neither paused nor blocked."""
+        blocked = self._consumer.blocked
+        return any(
+            (records or later.count) and not (at.gone or at.paused or at.tp in blocked)
+            for at, records, _, later in self._chunks
+        )
 
     def has_decoded_records(self, count: int) -> bool:
         """Whether ``count`` records come next that need no ``Topic.read``, so that none of them is skipped."""
@@ -117,6 +127,8 @@ class Handout(Generic[K, V]):
 
     def _next_ready_chunk(self, wanted: int) -> Chunk | None:
         """The chunk to take the next record from; None if no record may be handed out now."""
+        if self.is_reserved:
+            raise refused_during_run("another loop over the consumer")
         self._life.asked_at = clock.now()
         chunks = self._chunks
         # Else the chunks are kept: ``position`` reads them while the consumer is being closed.
@@ -349,6 +361,53 @@ class Handout(Generic[K, V]):
         position = self._consumer.place(before.tp, offset)
         position.inherit_state(before)
         return position
+
+    # For ``run``
+
+    def reserve(self) -> None:
+        """Makes every other way to take records raise ConfigError, also in a loop that has begun."""
+        self.mark_records_finished()
+        self.is_reserved, chunks = True, self._chunks
+        self._chunks = deque((at, records.copy(), is_public, later) for at, records, is_public, later in chunks)
+        for _, records, _, _ in chunks:
+            records.clear()
+
+    def fill_from_unblocked_partition(self, gathered: Gathered, room: Callable[[TopicPartition], int]) -> bool:
+        """Moves up to ``room`` records of one partition to ``gathered``, also if it then raises DecodeError.
+
+        Returns whether to call it again before the next read.
+        """
+        self.lacking, blocked = None, self._consumer.blocked
+        while self._chunks and self.dead is None and self._life.rules.hands_out:
+            position, records, _, later = chunk = self._chunks[0]
+            if position.gone or position.paused or not (records or later.count):
+                self._chunks.popleft()
+            elif position.tp in blocked:
+                self._chunks = deque(sorted(self._chunks, key=lambda other: other[0].tp in blocked))
+                if self._chunks[0][0].tp in blocked:
+                    break
+            elif records:
+                try:
+                    self._fill_batch_from_chunk(gathered, chunk, min(room(position.tp), len(records)))
+                except (DecodeError, SchemaNeededError) as error:
+                    return self._apply_decode_error_policy(chunk, error) or bool(gathered.count)
+                return True
+            elif later.error is None:
+                later.decode_into(records, room(position.tp))
+            else:
+                break
+        return False
+
+    @property
+    def needs_read(self) -> bool:
+        """Whether the next record waits for a step of ``Subscriber.fill``."""
+        return self.lacking is not None or self.dead is not None or self._next_decode_error is not None
+
+    def rewind(self, tp: TopicPartition, progress: ReadProgress, offset: int) -> None:
+        """Fetches a partition again from its oldest unfinished record, unless the consumer has lost it."""
+        before = self._consumer.at(tp)
+        if before is not None and before.progress is progress and not before.gone:
+            self.refetch_from(before, offset).progress = progress.without_unfinished_records()
 
     def _current_position_for(self, position: Position) -> Position | None:
         """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""

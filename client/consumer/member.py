@@ -43,6 +43,7 @@ from .classic_membership import ClassicMembership
 from .commits import Commits
 from .consumer import Consumer
 from .consumer_membership import ConsumerMembership
+from .dispatcher import Dispatcher
 from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
 from .life import Event, Life, State
 from .starts import Starts
@@ -106,6 +107,7 @@ class Member(abc.ABC):
         self.leave_reason: str = ""  # for the coordinator's log, unless the program closes the consumer
         self.is_forgotten: bool = False  # its consumer was garbage collected
         self.on_start: Callable[[Member], None] = lambda member: None
+        self.dispatcher: Dispatcher | None = None  # during ``run``
         self._purpose = cluster.own_purpose("member")
         self._commit_purpose = cluster.own_purpose("commit")  # a commit must not wait behind a join
         self._offsets = GroupOffsets(cluster)
@@ -193,6 +195,8 @@ class Member(abc.ABC):
         """Reports this event to ``life``."""
         self.life.on_event(event, clock.now())
         self._notify_state_changed()
+        if self.dispatcher is not None:
+            self.dispatcher.on_state_changed()
 
     def _notify_state_changed(self, _: object = None) -> None:
         self._changed.set()
@@ -214,7 +218,22 @@ class Member(abc.ABC):
         try:
             yield
         finally:
-            self.life.on_poll_returned(clock.now())
+            if self.dispatcher is None:
+                self.life.on_poll_returned(clock.now())
+
+    @contextlib.contextmanager
+    def while_running(self, dispatcher: Dispatcher) -> Iterator[None]:
+        """A block that counts as one long poll. The dispatcher limits each handler, and drains revoked partitions."""
+        with self.while_polling():
+            self.dispatcher = dispatcher
+            try:
+                yield
+            finally:
+                self.dispatcher = None
+
+    async def _wait_for_handlers(self, partitions: list[TopicPartition] | None = None) -> None:
+        while self.dispatcher is not None and not self.dispatcher.release(partitions):
+            await self.dispatcher.wait_for_change()
 
     async def wait_until_readable(self) -> None:
         """Waits until no partitions are being given up. Call it inside ``while_polling``."""
@@ -425,6 +444,8 @@ class Member(abc.ABC):
             await cancel_and_wait(self._task, self._reporting)
             # Each step has its own time limit, so that a step without an answer does not prevent the next one.
             with self._background_heartbeats():
+                if self.dispatcher is not None:
+                    await self.dispatcher.wait_for_handlers()
                 if self._auto_commit:
                     await self._run_close_step(
                         LAST_COMMIT_S, self._commit_on_close(), "its last positions may not be committed"
@@ -697,8 +718,9 @@ class Member(abc.ABC):
     async def _revoke_partitions(self, partitions: list[TopicPartition]) -> None:
         if not partitions:
             return
-        self.on_event(Event.REVOKE)
         with self._background_heartbeats():
+            await self._wait_for_handlers(partitions)  # before the event, so the other partitions are read meanwhile
+            self.on_event(Event.REVOKE)
             while self.life.state is State.DRAINING:
                 await self._wait_for_state_change()
             self._require_state(State.REVOKING)
@@ -733,6 +755,7 @@ class Member(abc.ABC):
             self._revoked = set()
             await self._run_rebalance_callback("on_lost", gone)
             self._revoked = None
+        await self._wait_for_handlers()  # a partition may come straight back, and a key would then run twice
         # Joining now would make the others rebalance for a member that does not read.
         self.on_event(Event.ABSENT if self.life.is_poll_overdue(clock.now()) else Event.RELEASE)
         while self.life.state is State.AWAY:

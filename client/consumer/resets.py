@@ -35,10 +35,9 @@ class Resets:
         self._find = find
         self.ready: dict[Position, Position] = {}
 
-    def pop_ready_resets(self) -> list[tuple[Position, Position]]:
-        """Empties ``ready`` and returns its (position, replacement) pairs."""
-        moves, self.ready = list(self.ready.items()), {}
-        return moves
+    def pop_ready_resets(self, is_busy: Callable[[Position], bool] | None) -> list[tuple[Position, Position]]:
+        """Removes the (position, replacement) pairs from ``ready``, but for the positions that are busy."""
+        return [(at, self.ready.pop(at)) for at in list(self.ready) if is_busy is None or not is_busy(at)]
 
     async def validate_positions(self, node: int, positions: Iterable[Position], purpose: str) -> None:
         """Finds out whether this leader's log holds what was read, and resets positions where it does not.

@@ -8,11 +8,13 @@ import importlib
 import sys
 from typing import Any
 
+from .. import clock
 from .member import log
 
 # The codes of a write to something read-only, in PostgreSQL and in MySQL.
 READ_ONLY_CODES = ("25006", 1290, 1792, 1836)
 CAUSES_MAX = 20
+LAST_CHECK_S = 5.0
 # These return a row if the whole server is read-only. A session or a transaction that is read-only does not count.
 READ_ONLY_SERVER = {
     "postgresql": "SELECT 1 FROM pg_settings WHERE name = 'default_transaction_read_only' "
@@ -50,6 +52,13 @@ def close_broken_connections(failure: Exception | None) -> None:
                 _close(connection, "it no longer works")
             elif connection in refusing and _is_standby(connection):
                 _close(connection, "its server is read-only, as after a failover")
+
+
+def close_all_connections() -> None:
+    """Call this at the end of a thread that has run handlers."""
+    if (connections := _find_connections()) is not None:
+        with contextlib.suppress(sys.modules["django.db"].Error):
+            connections.close_all()
 
 
 def _close(connection: Any, reason: str) -> None:
@@ -105,6 +114,14 @@ class AsyncConnections:
         # asgiref refuses if this loop itself runs in that thread. No job can run a query there either.
         with contextlib.suppress(RuntimeError):
             await importlib.import_module("asgiref.sync").sync_to_async(close_broken_connections)(failure)
+
+    async def close_broken_at_end(self, failure: Exception | None) -> None:
+        """Call this after the last handler, if a failure ends the work: the program may begin it again."""
+        self.cancel_check()
+        if failure is not None and _find_connections() is not None:
+            with contextlib.suppress(TimeoutError):
+                async with clock.timeout(LAST_CHECK_S):
+                    await self._close_in_thread(failure)
 
     def cancel_check(self) -> None:
         """Call this after the last job."""

@@ -1,4 +1,4 @@
-"""One attempt of a handler at a job, for ``Queue.run`` of the blocking and the asyncio client."""
+"""One attempt of a handler at a job, for ``Queue.run`` of both clients. Consumers share the checks."""
 
 from __future__ import annotations
 
@@ -18,23 +18,24 @@ class _NotRunError(ConfigError):
     """A call of the handler does not do the handler's work."""
 
 
-def check_handler(handler: Callable[..., object], *, may_await: bool) -> None:
+def check_handler(handler: Callable[..., object], *, may_await: bool, owner: str = "queue") -> None:
     """Raises ConfigError for what can handle no job, before it costs any job an attempt."""
     try:
         with contextlib.suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler, follow_wrapped=False).bind(None)
     except TypeError as error:
-        raise ArgumentError(f"run(): handler must be a function that takes one job: {error}") from None
+        item = "job" if owner == "queue" else "record"
+        raise ArgumentError(f"run(): handler must be a function that takes one {item}: {error}") from None
     if inspect.iscoroutinefunction(handler) and not may_await:
-        raise ConfigError("an async handler needs the queue of logeion.aio")
+        raise ConfigError(f"an async handler needs the {owner} of logeion.aio")
 
 
-def check_handler_result(result: object) -> None:
+def check_handler_result(result: object, owner: str = "queue") -> None:
     """Raises ConfigError if the handler has returned its work undone. That job must not be accepted."""
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise _NotRunError(
             f"the handler has returned {result!r} without running it: a handler must not yield, "
-            "and an async handler needs the queue of logeion.aio"
+            f"and an async handler needs the {owner} of logeion.aio"
         )
 
 

@@ -135,6 +135,8 @@ def _find_falling_behind(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterat
             f"For {format_age(rows[0].history.falling_ms)}, more has arrived in {_format_partitions(rows)} than it has "
             f"read. {reader.format_lag(rows)} It needs more or faster {reader.consumer}s."
         )
+        if reader.kind == "group":
+            detail += " Logeion's Python client handles many records at once with records.run(handler, concurrency=N)."
         title = f"is {format_age(age_ms)} behind, and falls further behind"
         yield reader.report("falling_behind", "warning", title, detail, _sum_lags(rows))
 

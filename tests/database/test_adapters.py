@@ -83,7 +83,7 @@ def test_django_saves_publishes_and_applies_in_transactions(db, kind, logeion_br
 def test_a_lost_connection_costs_a_django_worker_one_attempt(db, kind, logeion_broker):
     command = [sys.executable, "-m", "tests.database.django_worker", json.dumps(django_settings(db, kind))]
     subprocess.run([*command, logeion_broker.bootstrap], cwd=ROOT, check=True, timeout=200)
-    assert db.done() == ["healthy 1", "healthy 1", "raised 2", "raised 2"]
+    assert db.done() == ["healthy 1"] * 4 + ["raised 2"] * 4
 
 
 @on("postgresql", pytest.param("mariadb", marks=pytest.mark.release))
