@@ -181,6 +181,7 @@ sim-group: install
 
 sim-consumer: install
 	$(PY) -m tests.sim.consumer_world --start $(SEED) --seeds $(SEEDS)
+	$(PY) -m tests.sim.handler_world --start $(SEED) --seeds $(SEEDS)
 
 sim-raft: install
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)

@@ -20,7 +20,7 @@ import logging
 import random
 import selectors
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock
@@ -419,9 +419,9 @@ class World(logging.Handler):
         self.check_committed(self.finished, "the last close")
 
 
-def run_seed(seed: int) -> None:
+def run_seed(seed: int, kind: type[World] = World) -> None:
     """Raises Violated."""
-    world, logger = World(seed), logging.getLogger("logeion.client")
+    world, logger = kind(seed), logging.getLogger("logeion.client")
     ids = SimpleNamespace(uuid4=lambda: f"{world.random.getrandbits(64):x}")
     with (
         asyncio.Runner(loop_factory=_Loop) as runner,
@@ -442,14 +442,14 @@ def run_seed(seed: int) -> None:
         raise Violated(f"seed {seed}, {violations[0]}")
 
 
-def main() -> int:
-    options = argparse.ArgumentParser(description=__doc__)
+def main(run: Callable[[int], None] = run_seed, description: str | None = __doc__) -> int:
+    options = argparse.ArgumentParser(description=description)
     options.add_argument("--seeds", type=int, default=2000)
     options.add_argument("--start", type=int, default=0)
     chosen, failed = options.parse_args(), 0
     for seed in range(chosen.start, chosen.start + chosen.seeds):
         try:
-            run_seed(seed)
+            run(seed)
         except Violated as violation:
             failed += 1
             print(violation, flush=True)
