@@ -11,6 +11,7 @@ from bench.figures import clients
 from bench.figures.text import Results, caption, copy_mark, describe_machines, distinct, number, table
 from bench.harness.highest_rate import P99_MS
 from bench.harness.results import STEPS, Result
+from bench.perf_tools import LOADS as PERF_LOADS
 
 SYSTEMS = {
     "plain-ack": "Logeion, plain (default)",
@@ -108,6 +109,11 @@ FIGURES = [
     *(Figure("cloud-disk", name, load=CLOUD_LOAD) for name in ("IOPS", "p50 ms", "p99 ms", "CPU µs a record")),
     Figure("cloud-disk", "MiB", "memory, MiB", CLOUD_LOAD),
     *(Figure("batches", f"{what} {unit}") for what in ("produce", "consume") for unit in ("MB/s", "CPU-s/GB")),
+    *(
+        Figure("perf-tools", f"{name} {unit}", f"{load.title}: {unit}")
+        for unit in ("records/s", "CPU µs a record")
+        for name, load in PERF_LOADS.items()
+    ),
     Figure("compaction", "produce µs", "producing to a compacted topic: CPU µs a record"),
     Figure("compaction", "compaction µs", "compaction of {records:,} records: CPU µs a record"),
     *(figure for figure in HEADLINE if figure.step in ("start", "failover")),

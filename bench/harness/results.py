@@ -26,6 +26,7 @@ STEPS = {
     "clients": "python -m bench.micro.clients",
     "start": "python -m bench.start",
     "batches": "python -m bench.batches",
+    "perf-tools": "python -m bench.perf_tools",
     "compaction": "python -m bench.compaction",
     "failover": "python -m bench.failover",
     "partitions": "python -m bench.partitions",
