@@ -59,7 +59,7 @@ class Queue(Generic[K, V]):
         """Use ``Client.queue``. ``settings`` are already validated. Raises ConfigError."""
         self._cluster, self._group, self._open_clients = cluster, group, left
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in to_topic_objects(topics)}
-        self._worker = Worker(cluster, group, list(self._topics), settings)
+        self._worker = Worker(cluster, group, list(self._topics), settings, blocking=run is not None)
         self._source = Ending(cluster, self._worker, group, list(self._topics)) if self._worker.to_end else self._worker
         self._home = Home(cluster, self._worker, run, group)
         self._readers = Readers(cluster)

@@ -98,6 +98,11 @@ class WorkerMachine:
         """The number of jobs that the program has, and that count towards ``max_jobs``."""
         return self._waiting.running_count
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no job runs or waits here."""
+        return self._waiting.room == self.max_jobs
+
     def find_hanging_job(self, now: float) -> tuple[Lock | None, bool]:
         """For any thread: the oldest job that hangs, and whether such jobs keep the worker from running others."""
         is_blocked = any(now > session.renew_at + OVERDUE_S for session in self._sessions.copy().values())

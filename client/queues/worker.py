@@ -36,13 +36,23 @@ SHARE_FETCH, SHARE_ACKNOWLEDGE = 78, 79
 SHARE_FETCH_MIN = 2
 # The limits on closing the sessions, and on leaving the group.
 CLOSE_S, LEAVE_S = 5.0, 2.0
+# How long an outcome waits for a blocking program to ask for its next job, so that both share a request.
+OUTCOME_S = 0.001
 
 
 class Worker:
     """A share group's member, with its locks. All methods but ``queue_call_threadsafe`` run in the client's loop."""
 
-    def __init__(self, cluster: Cluster, group: str, topics: Sequence[str], settings: Mapping[str, Any]) -> None:
-        """``settings`` are already validated. Raises ConfigError."""
+    def __init__(
+        self,
+        cluster: Cluster,
+        group: str,
+        topics: Sequence[str],
+        settings: Mapping[str, Any],
+        *,
+        blocking: bool = False,
+    ) -> None:
+        """``settings`` are already validated. ``blocking``: the program runs in other threads. Raises ConfigError."""
         if not group or not isinstance(group, str):
             raise ConfigError(f"group={group!r}: a queue needs the name of its group")
         if not topics:
@@ -74,6 +84,8 @@ class Worker:
         self._troubles = Troubles()
         self._timer: clock.Timer | None = None
         self._step_due = False
+        self._blocking = blocking
+        self._outcome_timer: asyncio.TimerHandle | None = None
         self._reports: deque[Callable[[], None]] = deque()  # of the jobs that run, so ``max_jobs`` limits them
         self._reports_due = False  # the loop will take them without a further wake-up
         self._changed = asyncio.Event()
@@ -97,9 +109,15 @@ class Worker:
         machine = self.machine
         machine.add_job_waiter(math.inf if until is None else until)
         try:
-            self._step_soon()
-            # Acknowledgements and renewals leave even if the program's loop never has to wait.
-            await asyncio.sleep(0)
+            self._run_queued_calls()
+            if machine.is_idle:
+                self._step()  # no further outcome can come for this request
+            else:
+                self._step_soon()
+                # Acknowledgements and renewals leave even if the program's loop never has to wait.
+                await asyncio.sleep(0)
+            if until is None:
+                return await self._wait_for_job(lambda: True)
             with contextlib.suppress(TimeoutError):
                 async with clock.timeout_at(until):
                     return await self._wait_for_job(lambda: True)
@@ -131,7 +149,10 @@ class Worker:
 
     def _on_calls_queued(self) -> None:
         self._run_queued_calls()
-        self._step_soon()
+        if self.machine.askers or not self._blocking:
+            self._step_soon()
+        elif self._outcome_timer is None:
+            self._outcome_timer = self._loop.call_later(OUTCOME_S, self._step)
 
     def _run_queued_calls(self) -> None:
         self._reports_due = False
@@ -217,6 +238,9 @@ class Worker:
     def _step(self) -> None:
         self._run_queued_calls()
         self._step_due, now = False, clock.now()
+        if self._outcome_timer is not None:
+            self._outcome_timer.cancel()
+            self._outcome_timer = None
         if self.stopped:
             self.machine.stop_fetching()
         flights, news = self.machine.build_due_requests(now), self.machine.drain_events()

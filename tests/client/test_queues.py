@@ -17,6 +17,8 @@ import pytest
 import logeion
 import logeion.aio
 from logeion.client import telemetry
+from logeion.client.queues import worker
+from logeion.client.queues.worker import Worker
 from tests.client.queues import (
     LOCK,
     PATIENCE_S,
@@ -41,6 +43,21 @@ class Order(msgspec.Struct):
 def client(bootstrap: str) -> Iterator[logeion.Client]:
     with logeion.connect(bootstrap) as connected:
         yield connected
+
+
+def test_an_outcome_shares_the_request_for_the_next_job(client: logeion.Client, monkeypatch) -> None:
+    name, sent, send = jobs(client, [b""] * 5), [], Worker._send_request
+    monkeypatch.setattr(worker, "OUTCOME_S", PATIENCE_S)
+    with client.queue(name, group=name) as queue:
+        job = next_job(queue)
+        monkeypatch.setattr(Worker, "_send_request", lambda self, flight: sent.append(flight) or send(self, flight))
+        for _ in range(4):
+            job.accept()
+            job = next_job(queue)
+        assert [type(flight.request).__name__ for flight in sent if flight.acknowledged] == ["ShareFetchRequest"] * 4
+        monkeypatch.undo()
+        job.accept()
+        wait_until_finished(client, name)  # though the program asks for no further job
 
 
 def test_a_first_worker_gets_the_typed_jobs_that_were_sent_before_it(client: logeion.Client) -> None:
