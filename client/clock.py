@@ -59,6 +59,10 @@ class Timer:
         self._args = ()
         self._handle.cancel()
 
+    def calls_back_by(self, when: float) -> bool:
+        """Whether the callback is still to come, at ``when`` or before. A clock that is frozen since may prevent it."""
+        return self._callback is not None and self.when <= when and not _is_loop_clock_frozen(self._loop)
+
     def _schedule(self) -> None:
         left_s = max(self.when - now(), 0.0)
         self._handle: _Cancellable
@@ -87,6 +91,18 @@ class Timer:
 def call_later(delay_s: float, callback: Callable[..., object], *args: Any) -> Timer:
     """Calls ``callback`` in the running loop after ``delay_s`` seconds."""
     return Timer(now() + delay_s, callback, *args)
+
+
+def call_by(when: float, callback: Callable[[], object], earlier: Timer | None) -> Timer:
+    """A timer that calls back at ``when`` or before. ``earlier`` is the last call's result, and is kept if it fits.
+
+    So a deadline that moves with each request costs no timer for each. The callback must look whether anything is due.
+    """
+    if earlier is not None:
+        if earlier.calls_back_by(when):
+            return earlier
+        earlier.cancel()
+    return Timer(when, callback)
 
 
 async def sleep(delay_s: float) -> None:

@@ -123,13 +123,19 @@ class _Call(Generic[T]):
         self._loop.call_soon_threadsafe(lambda: self._task is not None and self._task.cancel())
 
 
+def _new_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    # At each wake-up asyncio reads its own socket until a read fails. That costs a twentieth of a call that waits.
+    if isinstance(loop, asyncio.SelectorEventLoop) and (wakeups := getattr(loop, "_ssock", None)) is not None:
+        loop.add_reader(wakeups, wakeups.recv, 4096)
+    return loop
+
+
 class Background:
     """An event loop in a daemon thread. It runs until the process ends."""
 
     def __init__(self) -> None:
-        self.loop: asyncio.AbstractEventLoop = (
-            greenlets.new_loop() if greenlets.is_gevent_patched() else asyncio.new_event_loop()
-        )
+        self.loop: asyncio.AbstractEventLoop = greenlets.new_loop() if greenlets.is_gevent_patched() else _new_loop()
         clock.use_unfrozen_clock(self.loop)
         self.pid: int = os.getpid()
         self.thread: threading.Thread = threading.Thread(

@@ -79,9 +79,12 @@ class _Waiting(NamedTuple):
     api_key: int
     version: int
     answer: asyncio.Future[Struct]
-    timer: clock.Timer
     since: float  # when the request was sent, or will be
     timeout_s: float
+
+    @property
+    def deadline(self) -> float:
+        return self.since + self.timeout_s
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -101,6 +104,7 @@ class Connection(asyncio.BufferedProtocol):
         self._renew_at: float | None = None
         self._renewing: asyncio.Task[None] | None = None
         self._waiting: deque[_Waiting] = deque()
+        self._deadline_timer: clock.Timer | None = None
         self._next_id = 0
         self._throttled_until = 0.0
         self._held: list[bytes] = []
@@ -407,7 +411,6 @@ class Connection(asyncio.BufferedProtocol):
             )
             return
         waiting = self._waiting.popleft()
-        waiting.timer.cancel()
         version = waiting.version
         if waiting.api_key == API_VERSIONS and len(frame) >= 6 and bytes(frame[4:6]) == b"\x00\x23":
             version = 0  # KIP-511: a version the broker does not know is refused in the form of version 0
@@ -440,15 +443,10 @@ class Connection(asyncio.BufferedProtocol):
             # The throttle got longer: requests that are held back leave later, so their deadlines move as well.
             held_from = self._throttled_until
             self._waiting = deque(
-                self._postpone_timeout(entry, until) if entry.since >= held_from else entry for entry in self._waiting
+                entry._replace(since=until) if entry.since >= held_from else entry for entry in self._waiting
             )
         self._throttled_until = until
         self._release_timer = clock.Timer(until, self._on_throttle_ended)
-
-    def _postpone_timeout(self, entry: _Waiting, until: float) -> _Waiting:
-        entry.timer.cancel()
-        timer = clock.Timer(until + entry.timeout_s, self._on_request_timeout, entry.api_key, entry.timeout_s)
-        return entry._replace(timer=timer, since=until)
 
     def _on_throttle_ended(self) -> None:
         self._release_timer = None
@@ -477,8 +475,8 @@ class Connection(asyncio.BufferedProtocol):
         answer: asyncio.Future[Struct] = self._loop.create_future()
         timeout_s = max(timeout_s, 0.001)
         leaves = clock.now() if self._release_timer is None else self._throttled_until
-        timer = clock.Timer(leaves + timeout_s, self._on_request_timeout, api_key, timeout_s)
-        entry = _Waiting(correlation_id, api_key, version, answer, timer, leaves, timeout_s)
+        self._deadline_timer = clock.call_by(leaves + timeout_s, self._check_deadlines, self._deadline_timer)
+        entry = _Waiting(correlation_id, api_key, version, answer, leaves, timeout_s)
         if ahead:
             self._waiting.insert(len(self._waiting) - self._held_requests, entry)
         else:
@@ -506,11 +504,16 @@ class Connection(asyncio.BufferedProtocol):
             self._held += cast("list[bytes]", frame)
         return correlation_id
 
-    def _on_request_timeout(self, api_key: int, timeout_s: float) -> None:
-        name = APIS[api_key].name
+    def _check_deadlines(self) -> None:
+        if not self._waiting:
+            return
+        first = min(self._waiting, key=lambda entry: entry.deadline)
+        if first.deadline > clock.now():
+            self._deadline_timer = clock.Timer(first.deadline, self._check_deadlines)
+            return
         self._close_with_error(
             DeadlineError(
-                f"{self._peer} did not answer {name} within {timeout_s:g} s",
+                f"{self._peer} did not answer {APIS[first.api_key].name} within {first.timeout_s:g} s",
                 "check the broker's load, or allow more time (--timeout, request_timeout_ms)",
             )
         )
@@ -525,10 +528,11 @@ class Connection(asyncio.BufferedProtocol):
         if self._release_timer is not None:
             self._release_timer.cancel()
             self._release_timer = None
+        if self._deadline_timer is not None:
+            self._deadline_timer.cancel()
         self._notify_writers()
         waiting, self._waiting = self._waiting, deque()
         for entry in waiting:
-            entry.timer.cancel()
             if not entry.answer.done():
                 entry.answer.set_exception(cause)
                 entry.answer.exception()  # retrieved, or asyncio logs it if the caller has given up

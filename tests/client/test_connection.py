@@ -297,6 +297,20 @@ def test_an_answer_cut_in_the_middle_is_a_lost_connection() -> None:
     with_peer([version_answer, cut, lambda _: None], work)
 
 
+@pytest.mark.parametrize(("timeouts_s", "expired_s"), [((9, 2), 2), ((2, 9), 2), ((9,), 9)])
+def test_each_request_keeps_its_own_deadline_though_all_share_a_timer(timeouts_s, expired_s) -> None:
+    async def work(address: Address) -> None:
+        connection = await opened(address)
+        await connection.request(METADATA, MetadataRequest(), timeout_s=1)
+        began = clock.now()
+        answers = [connection.send(METADATA, MetadataRequest(), timeout_s=timeout_s) for timeout_s in timeouts_s]
+        with pytest.raises(DeadlineError, match=f"within {expired_s} s"):
+            await answers[0]
+        assert expired_s <= clock.now() - began < expired_s + 5
+
+    with_peer([version_answer, metadata_answer], work)
+
+
 def test_no_answer_in_time_is_a_deadline_and_ends_the_connection() -> None:
     async def work(address: Address) -> None:
         connection = await opened(address)
