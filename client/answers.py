@@ -155,7 +155,7 @@ def load_compiled_decoder_if_large(size: int) -> None:
 def _load_compiled_decoder() -> None:
     from logeion import builds
 
-    if (compiled := builds.load_decoder()) is not None:
+    if (compiled := builds.load_for_client(builds.DECODER)) is not None:
         wire.install_compiled_decoder(compiled.decode)
 
 

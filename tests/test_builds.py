@@ -27,7 +27,7 @@ from tests.harness.tools import ROOT, require_tool
 
 FILES = {
     "logeion/__init__.py": "",
-    "logeion/compiled.txt": "# a section\nlogeion.actors.hot\nlogeion.wire.record_decoder\n",
+    "logeion/compiled.txt": "\n".join(["# a section", "logeion.actors.hot", *builds.CLIENT_MODULES, ""]),
     "logeion/wire/__init__.py": "",
     "logeion/wire/errors.py": "class CorruptMessageError(Exception): ...\nclass OversizedError(Exception): ...\n",
     "actors/__init__.py": "",
@@ -61,7 +61,8 @@ def project(folder: Path) -> Path:
     shutil.copytree(ROOT / "logeion/builds", folder / "logeion/builds")
     (folder / "actors").mkdir()
     (folder / "logeion/wire").mkdir()
-    shutil.copy(ROOT / "logeion/wire/record_decoder.py", folder / "logeion/wire")
+    for name in ("record_decoder.py", "record_encoder.py"):
+        shutil.copy(ROOT / "logeion/wire" / name, folder / "logeion/wire")
     (folder / "logeion/actors").symlink_to("../actors")
     for name, text in FILES.items():
         (folder / name).write_text(text)
@@ -120,13 +121,25 @@ class TestACompiledWheel:
         assert reason in (said := loaded(tmp_path)) and said.endswith(f"\nfunction {size}\n")
         assert reason in (said := loaded(tmp_path, LOGEION_BUILD="compiled")) and said.endswith("FAILED")
 
-    def test_gives_a_client_only_the_decoder_and_only_if_it_fits(self, wheel, tmp_path):
-        load = f"from logeion import builds; m = builds.load_decoder(); print(m and type(m.decode).__name__); {CALL}"
+    @pytest.mark.parametrize("verb", ["decode", "encode"])
+    def test_gives_a_client_only_the_module_that_it_asks_for_and_only_if_it_fits(self, wheel, tmp_path, verb):
+        module = f"builds.load_for_client('logeion.wire.record_{verb}r')"
+        load = f"from logeion import builds; m = {module}; print(m and type(m.{verb}).__name__); {CALL}"
         assert python(unpacked(wheel, tmp_path), "-Sc", load) == "builtin_function_or_method\nfunction 1\n"
         assert python(tmp_path, "-Sc", load, LOGEION_BUILD="plain") == "None\nfunction 1\n"
-        for file in ("wire/record_decoder.py", "_compiled/hot__mypyc*", "_compiled/build.json"):
+        for file in (f"wire/record_{verb}r.py", "_compiled/hot__mypyc*", "_compiled/build.json"):
             next(unpacked(wheel, tmp_path).glob(f"logeion/{file}")).write_text("# changed")
             assert python(tmp_path, "-Sc", load) == "None\nfunction 1\n"
+
+    def test_the_compiled_encoder_gives_the_bytes_of_the_plain_one(self, wheel, tmp_path):
+        program = """
+from logeion import builds
+from logeion.wire.record_encoder import encode
+entries = [(2**63 - 1, None, None, ()), (0, bytearray(b"k"), memoryview(bytes(9000)), [("é", None), ("", b"v")])]
+entries += [(number, bytes(number % 200), b"", ()) for number in range(9000)]
+print(builds.load_for_client(builds.ENCODER).encode(entries) == encode(entries))
+"""
+        assert python(unpacked(wheel, tmp_path), "-Sc", program) == "True\n"
 
     def test_is_compiled_again_only_if_something_is_wrong(self, wheel, tmp_path):
         assert compiled(unpacked(wheel, tmp_path)) == "build: compiled\n"

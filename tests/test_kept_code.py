@@ -149,10 +149,10 @@ def test_a_process_that_keeps_its_code_accepts_no_compiled_decoder_of_another_re
     program = f"""
 from logeion import builds
 builds.kept.keep_code()
-first = builds.decoder_fingerprint(builds.PACKAGE)
+first = builds.module_fingerprint(builds.DECODER, builds.PACKAGE)
 with open({DECODER!r}, "w") as file:
     file.write("second")
-assert builds.decoder_fingerprint() == first != builds.decoder_fingerprint(builds.PACKAGE)
+assert builds.module_fingerprint(builds.DECODER) == first != builds.module_fingerprint(builds.DECODER, builds.PACKAGE)
 """
     subprocess.run([sys.executable, "-Sc", program], cwd=site, env=environment_with(site), check=True, timeout=60)
 

@@ -22,10 +22,11 @@ from ..arguments import coerce_argument, with_argument_checks
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..forks import register_for_fork, used_after_fork_error, warn_close_after_fork
 from ..net.cluster import Cluster
+from ..producer.accumulator import Staged
 from ..producer.batches import Failure, OutgoingBatch
 from ..producer.deliveries import RecordMetadata, build_record_metadata, end_span
-from ..producer.producer import Headers, format_unsent_records
 from ..producer.producer import Producer as Core
+from ..producer.producer import format_unsent_records
 from ..producer.record_bytes import (
     GivenHeaders,
     record_size_upper_bound,
@@ -210,10 +211,6 @@ def _end_span_callback(span: telemetry.Span, future: SendFuture) -> _Notify:
     return lambda _: end_span(span, future)
 
 
-# future, topic, value, key, headers, partition, timestamp in ms, bytes: a plain tuple, because one is made per record
-_Staged = tuple[SendFuture, str, bytes | None, bytes | None, Headers, int | None, int, int]
-
-
 class Producer:
     """Publishes records. Make one directly, with its own connection, or with ``Client.producer``.
 
@@ -275,7 +272,7 @@ class Producer:
         self._plain = self._core.plain
         self._transaction = self._core.transaction_state
         self._ending = 0  # the number of the last transaction whose commit or abort has begun
-        self._stage: deque[_Staged] = deque()
+        self._stage: deque[Staged] = deque()
         self._staged_bytes = 0
         self._staged = self._given = 0  # records put on and taken off the stage: ``flush`` waits for those before it
         self._scheduled = False
@@ -611,6 +608,10 @@ class Producer:
             return
         if self._stage_timer is not None:
             self._stage_timer.cancel()
+            self._stage_timer = None
+        self._core.send_after(self._move_awaited_to_core)
+
+    def _move_awaited_to_core(self) -> None:
         awaited = [self._awaited.popleft() for _ in range(len(self._awaited))]
         self._move_staged_to_core()  # also if the drainer is about to run: these records need their batches now
         if self._stage:
@@ -650,7 +651,7 @@ class Producer:
 
     def _move_staged_to_core(self) -> bool:
         """Moves staged records to the core producer. Returns False if its buffer has no room for the next one."""
-        place, stage = self._core.place, self._stage
+        place, stage, places_many = self._core.place, self._stage, self._core.places_many
         freed, fits = 0, True
         while stage:
             future, topic, value, key, headers, partition, stamp, size = stage[0]
@@ -674,6 +675,10 @@ class Producer:
             stage.popleft()
             self._given += 1
             freed += size
+            if stage and places_many:
+                moved, moved_bytes = self._core.place_many(stage)
+                self._given += moved
+                freed += moved_bytes
         self._attach_callbacks()
         with self._lock:
             self._staged_bytes -= freed

@@ -25,6 +25,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from logeion.wire.errors import (
     DuplicateSequenceNumberError,
@@ -40,10 +41,14 @@ from ..errors import BufferFullError, ClientError, DeadlineError, said
 from ..net.retries import retry_advice
 from .batches import SEQUENCE_LIMIT, Sizes
 from .batches import OutgoingBatch as OutgoingBatch
-from .record_bytes import BATCH_OVERHEAD, Encoded, record_size_upper_bound
+from .placement import Placement
+from .record_bytes import BATCH_OVERHEAD, Encoded, Headers, record_size_upper_bound
 
 EPOCH_MAX = (1 << 15) - 1
 Slot = tuple[str, int]
+# A record of the blocking producer: its SendFuture, topic, value, key, headers, partition, timestamp in ms, and
+# ``record_size_upper_bound``. A plain tuple, because one is made for each record.
+Staged = tuple[Any, str, bytes | None, bytes | None, Headers, int | None, int, int]
 
 
 class _Queue:
@@ -175,6 +180,34 @@ class Accumulator:
         self.used += size
         self.records += 1
         return batch, len(batch.entries) - 1, closed
+
+    def fill_open_batches(self, stage: deque[Staged], placement: Placement) -> tuple[int, int]:
+        """Moves records from the stage to open batches, up to the first that needs ``append``.
+
+        Returns their number and size. One loop for many records takes half the time of the calls for each.
+        """
+        queues, counts, current, by_key = self._queues, placement.counts, placement.sticky.current, placement.by_key
+        room = self.buffer_bytes - self.used
+        moved = moved_bytes = 0
+        while stage:
+            future, topic, value, key, headers, partition, timestamp_ms, size = stage[0]
+            if partition is None:
+                partition = current.get(topic, -1) if key is None else by_key(key, counts[topic])
+            queue = queues.get((topic, partition))
+            if queue is None or (batch := queue.open) is None or partition >= counts[topic]:
+                break
+            if batch.size + size > queue.batch_bytes or moved_bytes + size > room or future._waiting is not None:
+                break
+            future._index = len(batch.entries)
+            batch.entries.append((timestamp_ms, key, value, headers))
+            batch.size += size
+            future._batch = batch  # set last: other threads read the index once the batch is set
+            stage.popleft()
+            moved += 1
+            moved_bytes += size
+        self.used += moved_bytes
+        self.records += moved
+        return moved, moved_bytes
 
     def close_lingered_batches(self, now: float, *, flush: bool = False) -> list[Slot]:
         """Closes the open batches that have lingered (``flush``: all) and returns their partitions.

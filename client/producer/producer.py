@@ -1,4 +1,4 @@
-"""The asyncio producer: it puts records into a bounded accumulator, which one task, the sender, empties."""
+"""The asyncio producer: it puts records into a bounded accumulator, which the sender empties."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 import weakref
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar, overload
@@ -21,7 +22,7 @@ from ..net.cluster import Cluster
 from ..partitioner import Partitioner
 from ..registry.registered import Registered, UnregisteredError
 from ..topics import Topic, TopicName
-from .accumulator import Accumulator, OutgoingBatch
+from .accumulator import Accumulator, OutgoingBatch, Staged
 from .batches import Done
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
@@ -149,6 +150,10 @@ class Producer:
         self._append = self._accumulator.append
         self.on_wait: Done | None = self._sender.end_linger if linger_ms is None else None
         """Internal: to be called with the batch that a caller begins to wait for."""
+        self.send_after: Callable[[Callable[[], None]], None] = self._sender.send_after
+        """Internal: calls a function that places records, and sends them in the same turn of the loop."""
+        self.places_many: bool = transactional_id is None and isinstance(partitioner, str)
+        """Internal: whether a record can join an open batch without a check or a call that may raise."""
         self._lines: Lines = {}
         self._closed = False
 
@@ -396,8 +401,12 @@ class Producer:
                 self._placement.on_batch_closed((topic, partition))
                 partition = self._sticky.current_partition(topic, count)
                 batch, index, _ = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock)
-            self._sender.wake.set()
+            self._sender.wake()
         return batch, index
+
+    def place_many(self, stage: deque[Staged]) -> tuple[int, int]:
+        """Internal: ``Accumulator.fill_open_batches``. Only if ``places_many``."""
+        return (0, 0) if self._sender.ended else self._accumulator.fill_open_batches(stage, self._placement)
 
     def _check_partition_exists(self, topic: str, partition: int) -> None:
         """Raises UnknownTopicOrPartitionError, unless metadata received since then has the partition."""

@@ -1,15 +1,13 @@
-"""Fast encoding of a producer's records as a record batch. Pure.
-
-The layout is in ``logeion.wire.records``. Lengths and deltas below 8,192 come from a table of their varints, so an
-ordinary record costs a few look-ups and one join instead of a call for each number.
-"""
+"""A producer's records: their checks, their sizes, and their encoding as a record batch. Pure."""
 
 from __future__ import annotations
 
 import operator
+import threading
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from logeion.wire import record_encoder
 from logeion.wire.batch import new_batch
 from logeion.wire.compression import compress
 
@@ -19,25 +17,11 @@ GivenHeaders = Sequence[tuple[str, bytes | str | None]] | Mapping[str, bytes | s
 Entry = tuple[int, bytes | None, bytes | None, Headers]
 
 BATCH_OVERHEAD = 61
-
-
-def _compute_varint(value: int) -> bytes:
-    value = value << 1 if value >= 0 else (-value << 1) - 1
-    out = bytearray()
-    while value > 127:
-        out.append(value & 127 | 128)
-        value >>= 7
-    out.append(value)
-    return bytes(out)
-
-
-_SMALL = 8192
-_TABLE = [_compute_varint(number) for number in range(_SMALL)]
-
-
-def encode_varint(value: int) -> bytes:
-    """The number as a zigzag varint."""
-    return _TABLE[value] if 0 <= value < _SMALL else _compute_varint(value)
+# Loading the compiled encoder pays from batches of this many records on.
+COMPILED_FROM_RECORDS = 100
+# Never released. A second thread could find the compiled module half initialised, so it encodes plain meanwhile.
+_first_load = threading.Lock()
+_encode = record_encoder.encode
 
 
 def record_size_upper_bound(key: bytes | None, value: bytes | None, headers: Headers) -> int:
@@ -97,44 +81,14 @@ def validate_timestamp(timestamp_ms: Any) -> int:
     return stamp
 
 
-def encode_entries(entries: Sequence[Entry]) -> tuple[bytes, int, int]:
-    """(the records' bytes, first timestamp, highest timestamp); offsets count from 0."""
-    base = highest = latest = entries[0][0]
-    start = b"\0\0"  # a record's attributes, and the time from ``base`` to ``latest``
-    table, small = _TABLE, _SMALL
-    join = b"".join
-    pieces: list[bytes] = []
-    for delta, (timestamp, key, value, headers) in enumerate(entries):
-        if timestamp != latest:
-            latest, since = timestamp, timestamp - base
-            start = b"\0" + (table[since] if 0 <= since < small else _compute_varint(since))
-            if timestamp > highest:
-                highest = timestamp
-        number = table[delta] if delta < small else _compute_varint(delta)
-        tail = _encode_headers(headers) if headers else b"\0"
-        if key is None:
-            key_size, key = b"\1", b""
-        else:
-            size = len(key)
-            key_size = table[size] if size < small else _compute_varint(size)
-        if value is None:
-            value_size, value = b"\1", b""
-        else:
-            size = len(value)
-            value_size = table[size] if size < small else _compute_varint(size)
-        head = join((start, number, key_size, key, value_size))  # without the value, which is copied only once
-        size = len(head) + len(value) + len(tail)
-        pieces += (table[size] if size < small else _compute_varint(size), head, value, tail)
-    return join(pieces), base, highest
+def load_compiled_encoder_if_many(records: int) -> None:
+    """Call this before so many records are encoded."""
+    global _encode
+    if records >= COMPILED_FROM_RECORDS and _first_load.acquire(blocking=False):
+        from logeion import builds
 
-
-def _encode_headers(headers: Headers) -> bytes:
-    pieces = [encode_varint(len(headers))]
-    for name, content in headers:
-        key = name.encode("utf-8", "surrogateescape")
-        pieces += (encode_varint(len(key)), key)
-        pieces += (b"\1",) if content is None else (encode_varint(len(content)), content)
-    return b"".join(pieces)
+        if (compiled := builds.load_for_client(builds.ENCODER)) is not None:
+            _encode = compiled.encode
 
 
 class Encoded:
@@ -145,8 +99,9 @@ class Encoded:
 
     __slots__ = ("attributes", "base_timestamp", "body", "count", "max_timestamp")
 
-    def __init__(self, entries: Sequence[Entry], codec: int) -> None:
-        body, self.base_timestamp, self.max_timestamp = encode_entries(entries)
+    def __init__(self, entries: list[Entry], codec: int) -> None:
+        load_compiled_encoder_if_many(len(entries))
+        body, self.base_timestamp, self.max_timestamp = _encode(entries)
         self.body: bytes | memoryview = compress(codec, body) if codec else body
         self.attributes: int = codec
         self.count: int = len(entries)

@@ -1,10 +1,15 @@
-"""A producer's sender: one task that sends the accumulator's batches, and handles the brokers' answers."""
+"""A producer's sender: it sends the accumulator's batches, and handles the brokers' answers.
+
+It works in steps, which the event loop calls after a ``wake``. They are those of a generator and not of a task, so that
+``send_after`` can take a step without a further turn of the loop.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Hashable, Iterable
+from collections.abc import Callable, Coroutine, Hashable, Iterable, Iterator
+from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, cast
 from weakref import WeakSet
@@ -63,7 +68,6 @@ class Sender:
     ) -> None:
         self.ended: str = ""
         self.hint: str = ""
-        self.wake: asyncio.Event = asyncio.Event()
         self.failures: Failures = Failures()
         self._cluster = cluster
         self._accumulator = accumulator
@@ -76,6 +80,10 @@ class Sender:
         self._awaited = False  # a caller waits for a batch that is not sent yet
         self._unanswered: WeakSet[Connection] = WeakSet()  # with acks=0: connections that may have unsent bytes
         self._task: asyncio.Task[None] | None = None
+        self._steps: Iterator[None] = iter(())
+        self._context = Context()  # the steps see the context variables of ``start``
+        self._woken = False  # something has changed since the last look at the batches began
+        self._step_due = True  # ``wake`` need not schedule a step: one is scheduled, or ``start`` does that
         self._requests: set[asyncio.Future[Any]] = set()
         self._busy: dict[int, int] = {}
         self._connecting: set[int] = set()
@@ -90,6 +98,7 @@ class Sender:
         self._metadata_quick = True
         self._refresh_wanted = False
         self._refresh_timer: clock.Timer | None = None
+        self._timer: clock.Timer | None = None
         self._troubles = Troubles()
         self._refreshed_at = clock.now()
         register_for_fork(self)
@@ -109,8 +118,28 @@ class Sender:
         return self._task is not None
 
     def start(self) -> None:
-        """Starts the task that sends."""
-        self._task = asyncio.create_task(self._run())
+        """Begins to send."""
+        self._task = asyncio.create_task(self._watch_loop())
+        self._steps, self._context = self._send_in_steps(), copy_context()
+        self._loop.call_soon(self._step, context=self._context)
+
+    def wake(self) -> None:
+        """Has the sender look at the batches in the loop's next turn."""
+        self._woken = True
+        self._step_soon()
+
+    def send_after(self, add_records: Callable[[], None]) -> None:
+        """Calls ``add_records``. If that wakes the sender, its step follows at once. Not for a callback of a batch."""
+        if self._step_due:
+            add_records()
+            return
+        self._step_due = True
+        try:
+            add_records()
+        finally:
+            self._step_due = False
+            if self._woken:
+                self._context.run(self._step)
 
     async def wait_for_buffer_space(self, size: int = 0) -> None:
         """Waits until the buffer is less than half full, so that ``size`` more bytes usually fit."""
@@ -119,7 +148,7 @@ class Sender:
             return
         waiter = self._loop.create_future()
         self._room.append(waiter)
-        self.wake.set()
+        self.wake()
         await waiter
 
     def end_linger(self, batch: OutgoingBatch) -> None:
@@ -129,7 +158,7 @@ class Sender:
         """
         if not batch.tries and not self._awaited:
             self._awaited = True
-            self.wake.set()
+            self.wake()
 
     async def flush(self) -> None:
         """Sends all records now, and waits until those present at the call are acknowledged or have failed."""
@@ -147,7 +176,7 @@ class Sender:
             for batch in left:
                 batch.add_done_callback(on_batch_done)
             self._flushing += 1
-            self.wake.set()
+            self.wake()
             try:
                 await arrived
             finally:
@@ -169,8 +198,7 @@ class Sender:
         A warning with their number is logged, unless ``warned`` says that the caller has logged one.
         """
         self.ended = self.ended or "the producer was closed"
-        if self._refresh_timer is not None:
-            self._refresh_timer.cancel()
+        self._cancel_timers()
         self.failures.counted = True
         self.failures.stop_timer()
         if self._accumulator.records and not warned:
@@ -204,12 +232,18 @@ class Sender:
                 )
             self.failures.counted = True
             self.failures.log_now()
+        self._cancel_timers()
         for task in self._requests:
             task.cancel()
         if self._task is not None and self._task is not asyncio.current_task():
             self._task.cancel()
         self._accumulator.fail_unsent_batches(ClosedError(self.ended, self.hint))
         self._wake_buffer_waiters()
+
+    def _cancel_timers(self) -> None:
+        for timer in (self._timer, self._refresh_timer):
+            if timer is not None:
+                timer.cancel()
 
     def _spawn_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs ``work`` in its own task, so that it does not delay the sending."""
@@ -223,17 +257,33 @@ class Sender:
         if not task.cancelled() and (cause := task.exception()) is not None:
             self._stop_with_error(cause)
 
-    async def _run(self) -> None:
+    async def _watch_loop(self) -> None:
+        """Notices the end of the event loop, which cancels all tasks."""
         try:
-            await self._send_loop()
+            await self._loop.create_future()
         except BaseException as cause:
             self._stop_with_error(cause)
             raise
 
-    async def _send_loop(self) -> None:
+    def _step_soon(self) -> None:
+        if not self._step_due and not self.ended:
+            self._step_due = True
+            self._loop.call_soon(self._step, context=self._context)
+
+    def _step(self) -> None:
+        self._step_due = False
+        if self.ended:
+            return
+        try:
+            next(self._steps)
+        except BaseException as cause:
+            self._stop_with_error(cause)
+            raise
+
+    def _send_in_steps(self) -> Iterator[None]:
         accumulator = self._accumulator
         while True:
-            now = clock.now()
+            now, self._woken = clock.now(), False
             # No batch lingers while a caller waits for room or for a flush.
             flush = bool(self._room or self._flushing)
             if self._awaited and not any(self._busy.values()):
@@ -244,23 +294,21 @@ class Sender:
                 self._wake_buffer_waiters()
             self._ensure_producer_registered()
             self._placement.refresh_partition_counts()
-            await self._refresh_metadata_if_due(now)
-            await self._send_ready_batches()
-            await self._wait_for_work(now)
+            if self._refresh_wanted or now - self._refreshed_at >= METADATA_MAX_AGE_S:
+                yield from self._refresh_metadata_before_sending(now)
+            yield from self._send_ready_batches()
+            self._schedule_next_step(now)
+            yield
 
-    async def _wait_for_work(self, looked_at: float) -> None:
-        """A retry that has become due since ``looked_at`` may not be sent yet, so it also ends the wait."""
-        if self.wake.is_set():
-            await asyncio.sleep(0)  # callbacks that keep sending must not block the loop
-        else:
-            wake_at = self._accumulator.next_wakeup_time(looked_at)
-            timer = None if wake_at is None else clock.Timer(max(wake_at, clock.now() + 0.001), self.wake.set)
-            try:
-                await self.wake.wait()
-            finally:
-                if timer is not None:
-                    timer.cancel()
-        self.wake.clear()
+    def _schedule_next_step(self, looked_at: float) -> None:
+        """A retry that has become due since ``looked_at`` may not be sent yet, so it also gets a step."""
+        if self._woken:
+            self._step_soon()
+        elif (wake_at := self._accumulator.next_wakeup_time(looked_at)) is not None:
+            self._wake_by(max(wake_at, clock.now() + 0.001))
+
+    def _wake_by(self, when: float) -> None:
+        self._timer = clock.call_by(when, self.wake, self._timer)
 
     def _ensure_producer_registered(self) -> None:
         """Asks for what the brokers must know of this producer before they accept its batches."""
@@ -299,18 +347,20 @@ class Sender:
             self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
         finally:
             self._asking_id = False
-            self.wake.set()
+            self.wake()
 
-    async def _refresh_metadata_if_due(self, now: float) -> None:
-        if now - self._refreshed_at >= METADATA_MAX_AGE_S:
-            self._refresh_wanted = True
-        if self._refresh_wanted and self._refreshing is None:
-            self._refresh_wanted = False
-            self._refreshed_at = now
-            self._refreshing = self._spawn_task(self._refresh_metadata())
-            # If brokers were slow to answer last time, do not wait again: other partitions do not need the metadata.
-            done, _ = await clock.wait_first_done([self._refreshing], FRESH_S if self._metadata_quick else 0.001)
-            self._metadata_quick = bool(done)
+    def _refresh_metadata_before_sending(self, now: float) -> Iterator[None]:
+        self._refresh_wanted = self._refreshing is not None  # one that runs may be too old
+        if self._refresh_wanted:
+            return
+        self._refreshed_at = now
+        self._refreshing = self._spawn_task(self._refresh_metadata())
+        # If brokers were slow to answer last time, do not wait again: other partitions do not need the metadata.
+        until = clock.now() + (FRESH_S if self._metadata_quick else 0.001)
+        while self._refreshing is not None and clock.now() < until:
+            self._wake_by(until)
+            yield
+        self._metadata_quick = self._refreshing is None
 
     async def _refresh_metadata(self) -> None:
         try:
@@ -321,7 +371,7 @@ class Sender:
             self._metadata_quick = True
         finally:
             self._refreshing = None
-            self.wake.set()
+            self.wake()
 
     def schedule_metadata_refresh(self, trouble: Hashable) -> None:
         """Schedules a metadata refresh, one for all callers. The longer this ``trouble`` lasts, the later it comes."""
@@ -336,9 +386,9 @@ class Sender:
     def _on_refresh_timer(self) -> None:
         self._refresh_timer = None
         self._refresh_wanted = True
-        self.wake.set()
+        self.wake()
 
-    async def _send_ready_batches(self) -> None:
+    def _send_ready_batches(self) -> Iterator[None]:
         accumulator, first = self._accumulator, True
         while True:
             now = clock.now()
@@ -357,7 +407,8 @@ class Sender:
             sent = False
             for node, slots in by_node.items():
                 if not first:
-                    await asyncio.sleep(0)  # encoding takes time, so other tasks run between two requests
+                    self._step_soon()
+                    yield  # encoding takes time, so other tasks run between two requests
                 connection = self._cluster.open_connection(node)
                 if connection is None:
                     self._connect_in_background(node)
@@ -365,7 +416,7 @@ class Sender:
                 if self._acks == 0 and not connection.writable:
                     # With acks=0 records are settled once they are sent. Kept here they count towards buffer_memory;
                     # piled up behind a socket they would not.
-                    connection.call_when_writable(self.wake.set)
+                    connection.call_when_writable(self.wake)
                     continue
                 sent |= self._send_batches_to_node(connection, node, slots)
                 first = False
@@ -390,7 +441,7 @@ class Sender:
             try:
                 await self._cluster.connection(node)
                 self._trouble.pop(node, None)
-                self.wake.set()
+                self.wake()
             except LogeionError as error:
                 self._trouble[node] = error
                 self.schedule_metadata_refresh(node)
@@ -503,7 +554,7 @@ class Sender:
             self._busy[node] -= 1
             self._wake_buffer_waiters()
             if self._refresh_wanted or self._awaited or not self._accumulator.is_empty:
-                self.wake.set()
+                self.wake()
 
     def _apply_produce_response(self, batches: list[OutgoingBatch], response: ProduceResponse) -> list[OutgoingBatch]:
         """Settles batches by the answer. Returns those that are too large, whose topics' limits must be looked up."""

@@ -156,7 +156,7 @@ class TransactionSender(Sender):
         """Keeps the current transaction from being committed."""
         if self.state.phase is not Phase.IDLE:
             self.state.record_failure(cause)
-            self.wake.set()
+            self.wake()
 
     async def close(self, *, warned: bool) -> None:
         """Aborts an open transaction, so that readers need not wait for its timeout, and stops sending."""
@@ -186,7 +186,7 @@ class TransactionSender(Sender):
 
     async def _flush_records_and_offsets(self) -> None:
         self._flushing += 1  # the records leave while the offsets are sent
-        self.wake.set()
+        self.wake()
         try:
             if not any(source.has_uncommitted_progress() for source in self._sources):
                 await self.flush()
@@ -213,7 +213,7 @@ class TransactionSender(Sender):
     async def _abort(self) -> None:
         self.state.phase = Phase.ABORTING
         self.state.mark_aborted_by_user()
-        self.wake.set()
+        self.wake()
         sources, self._sources = self._sources, ()
         await _rewind_consumers(sources)
         if self._adding is not None:
@@ -225,12 +225,12 @@ class TransactionSender(Sender):
             raise self.state.on_request_failed("abort_transaction", error) from error
         self.state.end()
 
-    # The steps of the sending task that differ from those without transactions
+    # The steps of sending that differ from those without transactions
 
     def _ensure_producer_registered(self) -> None:
         if (self._adding is None or self._adding.done()) and (slots := self._accumulator.partitions_to_add()):
             self._adding = self._spawn_task(self._add_partitions(slots))
-            self._adding.add_done_callback(lambda _: self.wake.set())
+            self._adding.add_done_callback(lambda _: self.wake())
 
     async def _add_partitions(self, slots: list[Slot]) -> None:
         try:

@@ -1,7 +1,7 @@
 """Chooses the build that a node runs: the modules of ``compiled.txt`` as mypyc has compiled them, or plain Python.
 
 The extension modules lie in ``logeion/_compiled/``, where no import finds them before ``load``. Only nodes call that.
-A client loads just one of them, by ``load_decoder``.
+A client loads just the record decoder and the record encoder, by ``load_for_client``.
 setup.py imports this package, so it needs only the standard library.
 """
 
@@ -26,7 +26,7 @@ PACKAGE: Path = Path(__file__).parent.parent
 FOLDER = "_compiled"
 RECORD = "build.json"
 LIBRARY = "logeion._compiled.hot__mypyc"
-DECODER = "logeion.wire.record_decoder"
+DECODER, ENCODER = CLIENT_MODULES = "logeion.wire.record_decoder", "logeion.wire.record_encoder"
 SUFFIX: str = EXTENSION_SUFFIXES[0]
 NEWEST_PYTHON = (3, 14)
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
@@ -80,12 +80,12 @@ def source_fingerprint(package: Path) -> str:
     return digest.hexdigest()
 
 
-def decoder_fingerprint(package: Path | None = None) -> str:
-    """The decoder depends on no other source. A client would start later if it had to hash all of them.
+def module_fingerprint(module: str, package: Path | None = None) -> str:
+    """For ``CLIENT_MODULES``, which depend on no other source. Hashing all sources would delay a client.
 
-    Without ``package``, it is the decoder that this process runs.
+    Without ``package``, it is the source that this process runs.
     """
-    name = DECODER.removeprefix("logeion.").replace(".", "/") + ".py"
+    name = module.removeprefix("logeion.").replace(".", "/") + ".py"
     source = kept.read_file(name) if package is None else (package / name).read_bytes()
     return hashlib.sha256(source).hexdigest()
 
@@ -148,22 +148,22 @@ def import_compiled_modules() -> None:
                 importlib.import_module(module)
 
 
-def load_decoder() -> ModuleType | None:
-    """The compiled record decoder, beside the plain one. None if it does not fit, or ``load`` has chosen a build."""
+def load_for_client(name: str) -> ModuleType | None:
+    """One of ``CLIENT_MODULES``, compiled, beside the plain one. None if it does not fit, or after ``load``."""
     if _loaded is not None or os.environ.get(VARIABLE) == "plain":
         return None
-    imported = importlib.import_module(DECODER)
+    imported = importlib.import_module(name)
     try:
         record = json.loads((PACKAGE / FOLDER / RECORD).read_bytes())
-        if record.get("suffix") != SUFFIX or record.get("decoder") != decoder_fingerprint():
+        if record.get("suffix") != SUFFIX or record.get(name) != module_fingerprint(name):
             return None
-        spec = spec_from_file_location(DECODER, extension_path(DECODER))
+        spec = spec_from_file_location(name, extension_path(name))
         assert spec is not None and spec.loader is not None
         spec.loader.exec_module(module := module_from_spec(spec))
     except (OSError, ValueError, ImportError):
         return None
     finally:
-        sys.modules[DECODER] = imported  # an extension module enters itself there
+        sys.modules[name] = imported  # an extension module enters itself there
     return module
 
 

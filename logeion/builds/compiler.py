@@ -42,14 +42,14 @@ def compile_package(package: Path, *, fetch: bool = False, keep: Path | None = N
         with tempfile.TemporaryDirectory(prefix="logeion-build-") as scratch:
             work = (keep or Path(scratch, "work")).absolute()
             sources, toolchain = _stage_sources(package, work), c_compiler.toolchain_identity()
-            decoder = builds.decoder_fingerprint(work / "logeion")
+            modules = {name: builds.module_fingerprint(name, work / "logeion") for name in builds.CLIENT_MODULES}
             keys = [cache.make_key(sources, toolchain)]
             if keep or not (files := _load_from_cache(keys[0])):
                 extensions, includes = _translate_to_c(package, work, Path(scratch, "tools") if fetch else None)
                 # Most edits of modules that are not compiled leave the C files as they were.
                 keys.append(cache.make_key(_hash_c_files(work), tools.MYPY, toolchain))
                 files = _load_from_cache(keys[1]) or c_compiler.build_extensions(work, extensions, includes)
-        _install_compiled_files(package, files, sources, decoder)
+        _install_compiled_files(package, files, sources, modules)
     except OSError as error:
         raise BuildError(str(error)) from error
     for key in keys:  # also after a hit, so that an entry in use stays
@@ -95,7 +95,7 @@ def _hash_c_files(work: Path) -> list[tuple[str, str]]:
     return [(str(path.relative_to(work)), hashlib.sha256(path.read_bytes()).hexdigest()) for path in paths]
 
 
-def _install_compiled_files(package: Path, files: Files, sources: str, decoder: str) -> None:
+def _install_compiled_files(package: Path, files: Files, sources: str, modules: dict[str, str]) -> None:
     """Running nodes have the old files mapped. So each file is replaced by a rename.
 
     A node that starts meanwhile finds no record, and runs plain.
@@ -110,7 +110,7 @@ def _install_compiled_files(package: Path, files: Files, sources: str, decoder: 
             path.unlink(missing_ok=True)
     if not _can_import_library(package):
         raise BuildError("the compiled code cannot be loaded")
-    record = {"suffix": builds.SUFFIX, "sources": sources, "decoder": decoder, "flags": c_compiler.user_flags()}
+    record = {"suffix": builds.SUFFIX, "sources": sources, "flags": c_compiler.user_flags()} | modules
     _write_atomically(folder / RECORD, json.dumps(record).encode())
 
 

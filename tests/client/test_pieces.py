@@ -246,7 +246,7 @@ def test_only_one_thread_loads_the_compiled_decoder(monkeypatch):
             other.join()
 
     monkeypatch.setattr(answers, "_first_load", threading.Lock())
-    with mock.patch("logeion.builds.load_decoder", side_effect=load_beside_another_thread) as load:
+    with mock.patch("logeion.builds.load_for_client", side_effect=load_beside_another_thread) as load:
         answers.load_compiled_decoder_if_large(2**20)
     assert load.call_count == 1
 

@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
 from logeion.client.blocking import producer as blocking
 from logeion.client.errors import BufferFullError, ConnectionLostError
+from logeion.client.partitioner import by_murmur2
 from logeion.client.producer import producer as core
 from tests.client.test_producer import FakeBroker, run, until
 
@@ -31,6 +35,31 @@ def test_waiting_threads_end_the_default_linger() -> None:
     with broker.synchronous() as producer, ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda value: producer.send("t", value, value).result(20), values))
         assert sorted(broker.values()) == values
+
+
+@pytest.mark.parametrize("limits", [{"batch_size": 700}, {"buffer_memory": 8000}], ids=["batch", "buffer"])
+def test_records_that_are_placed_together_get_the_places_of_single_records(limits: dict[str, int]) -> None:
+    broker = FakeBroker(3)
+    sent = [(b"%d" % n, b"%d" % (n % 7) if n % 3 else None, n % 3 if n % 5 == 0 else None) for n in range(600)]
+    with broker.synchronous(linger_ms=0, **limits) as producer:
+        futures = [producer.send("t", value, key, partition=partition) for value, key, partition in sent]
+        producer.flush()
+        assert (producer._core.unacknowledged, producer._core._accumulator.used, producer._staged_bytes) == (0, 0, 0)
+    stored = {
+        record.value: (partition, number + record.offset)  # the fake's base offset is the batch's number
+        for number, (partition, records) in enumerate(broker.batches, 1)
+        for record in records
+    }
+    assert len(broker.values()) == len(sent)
+    for future, (value, key, partition) in zip(futures, sent, strict=True):
+        assert future.result()[1:3] == stored[value]
+        assert stored[value][0] == (partition if partition is not None else by_murmur2(key, 3) if key else ANY)
+    for partition in range(3):
+        numbers = [int(value) for value, place in stored.items() if place[0] == partition]
+        assert numbers == sorted(numbers)
+    assert max(sum(24 + len(record.value) for record in records) for _, records in broker.batches) <= min(
+        limits.values()
+    )
 
 
 def test_a_linger_that_the_program_has_set_holds_for_a_waiting_caller() -> None:
@@ -71,11 +100,11 @@ def test_a_retry_that_becomes_due_just_before_the_sender_waits_is_sent(monkeypat
             await until(lambda: broker.held)
             (batch,), send_ready = producer._accumulator.pending_batches(), producer._sender._send_ready_batches
 
-            async def send_and_stall() -> None:
-                await send_ready()
-                if not producer._sender.wake.is_set():
+            def send_and_stall() -> Iterator[None]:
+                yield from send_ready()
+                if not producer._sender._woken:
                     # As if another thread held the interpreter.
-                    await asyncio.sleep(1)  # nothing may happen until the backoff has passed
+                    time.sleep(1)  # nothing may happen until the backoff has passed
 
             monkeypatch.setattr(producer._sender, "_send_ready_batches", send_and_stall)
             broker.hold = False

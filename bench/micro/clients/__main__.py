@@ -36,7 +36,7 @@ WARM = 0.02
 
 def takes_part(client: str, shape: Shape) -> bool:
     if client == COMPILED:
-        return shape.action.startswith("read")  # only the consumer has compiled code
+        return shape.action.startswith("read") or shape.action in ("send", "send_with_callbacks")  # large batches
     return client in shape.peers or client not in ALL_PEERS
 
 

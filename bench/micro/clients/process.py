@@ -54,8 +54,11 @@ def serve(client: str, tree: str, bootstrap: str) -> None:
     sys.path.insert(0, tree)
     if client == COMPILED:
         from logeion.client.answers import COMPILED_FROM_BYTES, load_compiled_decoder_if_large
+        from logeion.client.producer.record_bytes import COMPILED_FROM_RECORDS, load_compiled_encoder_if_many
 
-        load_compiled_decoder_if_large(COMPILED_FROM_BYTES)  # the answers of a warm-up may be too small for that
+        # The batches of a warm-up may be too small for that.
+        load_compiled_decoder_if_large(COMPILED_FROM_BYTES)
+        load_compiled_encoder_if_many(COMPILED_FROM_RECORDS)
     for line in sys.stdin:
         shape = msgspec.json.decode(line, type=Shape)
         name = client.replace("-", "_") if client in ALL_PEERS else "logeion_aio" if shape.in_asyncio else "logeion"
