@@ -71,6 +71,9 @@ class ClientSettings(SecuritySettings, RegistrySettings, total=False):
     """The timeout for connecting to one broker. Default: ``5_000``."""
     default_api_timeout_ms: int
     """The timeout of a whole call, including its retries. Default: ``60_000``."""
+    max_request_size: int
+    """The default of this setting for the connection's producers, also those of processors, dead letters and redrives.
+    Default: ``4_194_304``."""
 
 
 class ProducerSettings(TypedDict, total=False):
@@ -87,7 +90,8 @@ class ProducerSettings(TypedDict, total=False):
     batch_size: int
     """The size at which a partition's batch is full. Default: ``1_000_000``."""
     max_request_size: int
-    """The size limit of a produce request. Default: ``4_194_304``."""
+    """The size limit of a produce request. Batches are cut to fit. A record that is larger by itself is sent alone.
+    Default: the connection's, else ``4_194_304``."""
     buffer_memory: int
     """The most bytes of unacknowledged records. ``send`` waits while the buffer is full. Default: ``33_554_432``."""
     compression_type: Literal["none", "gzip", "snappy", "lz4", "zstd"] | None

@@ -36,8 +36,6 @@ REDRIVE_HEADER = "logeion.redrive.group"
 TOGETHER = 500
 # Originals that lie further apart are fetched separately.
 NEAR_OFFSETS = 5000
-# Larger than any record that a broker takes by default: the broker decides what fits.
-REQUEST_BYTES_MAX = 16 * 2**20
 # More than the bytes that a batch adds to each part of a record.
 RECORD_OVERHEAD = 64
 
@@ -149,7 +147,7 @@ class Redrive:
         group = progress_group_id(self._queue)
         done = await GroupOffsets(self._cluster).fetch_offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
-        async with Producer(self._cluster, max_request_size=REQUEST_BYTES_MAX) as producer:
+        async with Producer(self._cluster) as producer:
             for where, (start, _, end) in (await fetch_offset_ranges(self._cluster, self._letters_topic)).items():
                 offset = done.get(where, -1)
                 async for letters in self._read_dead_letters(where, offset if start <= offset <= end else start, end):

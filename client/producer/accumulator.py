@@ -17,6 +17,7 @@ settled once it is acknowledged or has failed. These rules keep the order and lo
 - A new producer id is needed if a broker refuses the next epoch, or if the last epoch is used up.
 - A batch that is too large for its topic is cut into smaller ones, which share its sequence. So are batches that were
   closed before the limit was known. Only a record that is too large by itself fails.
+- A batch is also cut to fit into a request. A record that is larger by itself is sent, in a request of its own.
 - A batch in flight fails at its deadline. What that means for the sequences is decided when it is answered.
 """
 
@@ -112,14 +113,14 @@ class Accumulator:
         in_flight_max: int,
         request_bytes_max: int,
     ) -> None:
-        self.sizes: Sizes = Sizes(batch_bytes)
+        self.sizes: Sizes = Sizes(batch_bytes, request_bytes_max)
         self.linger_s = linger_s
         self.buffer_bytes = buffer_bytes
         self.delivery_timeout_s = delivery_timeout_s
         self.codec = codec
         self.idempotent = idempotent
         self.in_flight_max: int = in_flight_max if idempotent else 1
-        self.request_bytes_max = request_bytes_max
+        self.request_bytes_max = request_bytes_max  # for the batches of one request, without its header
         self.used: int = 0
         self.records: int = 0
         self.on_done: Callable[[OutgoingBatch], None] | None = None  # gets each batch while it still has its entries
@@ -269,10 +270,11 @@ class Accumulator:
             return not queue.gap
         return self._identity > 0 and not (queue.spent and queue.identity == self._identity)
 
-    def take_next_batch(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
+    def take_next_batch(self, slot: Slot, now: float, node: int = -1, room: float = math.inf) -> OutgoingBatch | None:
         """The partition's next batch, encoded, with a sequence, and now in flight to ``node``; None if there is none.
 
-        If the encoding raises, nothing has changed; see ``fail_unencodable_batch``.
+        A batch that takes more than ``room`` bytes of a request stays. If the encoding raises, nothing has changed;
+        see ``fail_unencodable_batch``.
         """
         queue = self._queues[slot]
         while True:
@@ -284,6 +286,8 @@ class Accumulator:
             if self.sizes.can_send_unsplit(batch):
                 break
             self._split_batch(queue, batch)
+        if batch.request_bytes > room:
+            return None
         self._pop_next_batch(queue)
         if self.idempotent and batch.sequence < 0:
             if not queue.numbered:

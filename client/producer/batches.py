@@ -11,6 +11,8 @@ from .record_bytes import BATCH_OVERHEAD, Encoded, Entry, record_size_upper_boun
 SEQUENCE_LIMIT = 1 << 31
 # The share of the limit that a cut batch may use: how well its records compress is only a guess.
 MARGIN = 0.9
+# The most bytes that a Produce request adds to a batch, beside the name of its topic.
+BATCH_ENVELOPE, TOPIC_NAME_MAX = 20, 249
 Done = Callable[["OutgoingBatch"], object]
 
 
@@ -73,6 +75,12 @@ class OutgoingBatch:
         self.log_append_time_ms: int = -1
         self.callbacks: list[tuple[int, Done]] = []
         self.parts: list[tuple[int, OutgoingBatch]] = []  # (index of the part's first record here, the part)
+
+    @property
+    def request_bytes(self) -> int:
+        """The most bytes that the encoded batch takes in a request."""
+        assert self.encoded is not None
+        return self.encoded.size + BATCH_ENVELOPE + len(self.topic)
 
     def add_done_callback(self, callback: Done, index: int = -1) -> None:
         """Calls ``callback(batch)`` once the record at ``index`` is acknowledged or has failed (-1: all records)."""
@@ -142,10 +150,11 @@ def _countdown_callback(count: int, callback: Done, whole: OutgoingBatch) -> Don
 
 
 class Sizes:
-    """The size limits of batches by topic, learned when brokers refuse a batch."""
+    """The size limits of batches: what fits into a request, and by topic what was learned when a broker refused one."""
 
-    def __init__(self, batch_bytes: int) -> None:
-        self._batch_bytes = batch_bytes
+    def __init__(self, batch_bytes: int, request_bytes_max: int) -> None:
+        self._request_limit = request_bytes_max - BATCH_ENVELOPE - TOPIC_NAME_MAX
+        self._batch_bytes = min(batch_bytes, self._request_limit)
         self.limits: dict[str, int] = {}  # the largest batch that the broker accepts, as sent
         self._fitting: dict[str, int] = {}  # the size before compression that fits into the limit
 
@@ -158,10 +167,12 @@ class Sizes:
 
         A batch that may have been written is not cut, so that the broker recognises its sequence.
         """
-        limit = self.limits.get(batch.topic)
-        if limit is None or batch.encoded is None or len(batch.entries) == 1 or batch.unsure:
+        if batch.encoded is None or len(batch.entries) == 1 or batch.unsure:
             return True
-        return batch.encoded.size <= limit
+        return batch.encoded.size <= self._limit_for(batch.topic)
+
+    def _limit_for(self, topic: str) -> int:
+        return min(self.limits.get(topic, self._request_limit), self._request_limit)
 
     def on_batch_too_large(self, batch: OutgoingBatch) -> None:
         """Notes that the broker refused this batch as too large.
@@ -179,6 +190,6 @@ class Sizes:
         It becomes the size of the topic's future batches, too.
         """
         size = batch.size if batch.encoded is None else batch.encoded.size
-        most = int(self.limits[batch.topic] * MARGIN * batch.size / size)
+        most = int(self._limit_for(batch.topic) * MARGIN * batch.size / size)
         self._fitting[batch.topic] = min(most, self._batch_bytes)
         return most

@@ -50,6 +50,9 @@ V = TypeVar("V")
 
 ACKS: dict[str | int, int] = {"all": -1, -1: -1, 1: 1, 0: 0}
 LINGER_MS = 5
+REQUEST_BYTES_MAX = 4 * 1024 * 1024
+# The most bytes of a Produce request beside its topics, its client id and its transactional id.
+REQUEST_HEADER_BYTES = 40
 
 
 class Producer:
@@ -71,7 +74,7 @@ class Producer:
         enable_idempotence: bool | None = None,
         linger_ms: float | None = None,
         batch_size: float = 1_000_000,
-        max_request_size: float = 4 * 1024 * 1024,
+        max_request_size: float | None = None,
         buffer_memory: float = 32 * 1024 * 1024,
         compression_type: str | None = None,
         delivery_timeout_ms: float = 120_000,
@@ -88,6 +91,7 @@ class Producer:
         """Sizes are in bytes, times in milliseconds. Raises ConfigError.
 
         Without ``linger_ms`` a batch lingers for 5 ms, or less if a caller waits for one of its records.
+        Without ``max_request_size`` the connection's setting counts.
         """
         if acks not in ACKS:
             raise ConfigError(f"acks={acks!r}: must be 'all', 1 or 0")
@@ -108,6 +112,9 @@ class Producer:
         self._partitions = self._placement.counts
         self._sticky = self._placement.sticky
         self._current = self._sticky.current
+        if max_request_size is None:
+            max_request_size = cluster.settings.get("max_request_size", REQUEST_BYTES_MAX)
+        ids = cluster.client_id + ("" if transactional_id is None else own_id(transactional_id))
         buffer: dict[str, Any] = {
             "batch_bytes": batch_size,
             "linger_s": (LINGER_MS if linger_ms is None else linger_ms) / 1000,
@@ -116,7 +123,7 @@ class Producer:
             "codec": codec,
             "idempotent": enable_idempotence if enable_idempotence is not None else self._acks == -1,
             "in_flight_max": REQUESTS_IN_FLIGHT,
-            "request_bytes_max": max_request_size,
+            "request_bytes_max": max_request_size - REQUEST_HEADER_BYTES - len(ids.encode(errors="replace")),
         }
         timeout_s = request_timeout_ms / 1000
         self.transaction_state: TransactionState | None = None

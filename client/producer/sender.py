@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Coroutine, Hashable, Iterable, Iterator
 from contextvars import Context, copy_context
 from functools import partial
@@ -86,6 +87,7 @@ class Sender:
         self._step_due = True  # ``wake`` need not schedule a step: one is scheduled, or ``start`` does that
         self._requests: set[asyncio.Future[Any]] = set()
         self._busy: dict[int, int] = {}
+        self._left_out: dict[int, Slot] = {}
         self._connecting: set[int] = set()
         self._trouble: dict[int, LogeionError] = {}
         # max.message.bytes of topics that refused a batch as too large; None: unknown.
@@ -454,12 +456,13 @@ class Sender:
     def _send_batches_to_node(self, connection: Connection, node: int, slots: list[Slot]) -> bool:
         now = clock.now()
         batches: list[OutgoingBatch] = []
-        size = 0
-        # Requests in flight begin with different partitions, so that a small size limit starves none.
-        turn = self._busy.get(node, 0) % len(slots)
+        room = self._accumulator.request_bytes_max
+        # A request begins with the partition that the last one had no room for, so that a small limit starves none.
+        first = self._left_out.pop(node, None)
+        turn = slots.index(first) if first in slots else 0
         for slot in slots[turn:] + slots[:turn]:
             try:
-                batch = self._accumulator.take_next_batch(slot, now, node)
+                batch = self._accumulator.take_next_batch(slot, now, node, room if batches else math.inf)
             except Exception as cause:
                 # Records were checked before, so this is a defect of the client or a lack of memory.
                 self._accumulator.fail_unencodable_batch(
@@ -467,11 +470,11 @@ class Sender:
                 )
                 self._wake_buffer_waiters()
                 continue
-            if batch is None:
-                continue
-            batches.append(batch)
-            size += batch.size
-            if size >= self._accumulator.request_bytes_max:
+            if batch is not None:
+                batches.append(batch)
+                room -= batch.request_bytes
+            elif batches:
+                self._left_out[node] = slot
                 break
         if not batches:
             return False

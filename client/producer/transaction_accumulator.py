@@ -12,6 +12,7 @@ The rules of ``accumulator`` hold, with these changes:
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -42,9 +43,9 @@ class TransactionAccumulator(Accumulator):
         added = self.state.added
         return [slot for slot, queue in self._active.items() if (queue.open or queue.waiting) and slot not in added]
 
-    def take_next_batch(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
+    def take_next_batch(self, slot: Slot, now: float, node: int = -1, room: float = math.inf) -> OutgoingBatch | None:
         """The partition's next batch, marked as transactional."""
-        batch = super().take_next_batch(slot, now, node)
+        batch = super().take_next_batch(slot, now, node, room)
         if batch is not None and batch.encoded is not None:
             batch.encoded.attributes |= TRANSACTIONAL
             self.state.started = True

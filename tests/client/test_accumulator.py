@@ -36,7 +36,7 @@ def accumulator(**changes: Any) -> Accumulator:
         "codec": 0,
         "idempotent": True,
         "in_flight_max": 5,
-        "request_bytes_max": 1000,
+        "request_bytes_max": 4 * 1024 * 1024,
     }
     made = Accumulator(**(chosen | changes))
     if made.idempotent:

@@ -45,6 +45,7 @@ class FakeBroker:
     def __init__(self, partitions: int = 1) -> None:
         self.metadata = Metadata()
         self.settings: dict[str, Any] = {}
+        self.client_id = "fake"
         self.partitions = partitions
         self.metadata.apply_response(heard(partitions), everything=True)
         self.batches: list[tuple[int, list[Any]]] = []  # partition, its records

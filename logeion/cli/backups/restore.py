@@ -173,9 +173,10 @@ class Restore:
             filling[MARK] = RESTORE
         if is_true(here.get(TIERED)):
             filling |= {key: value for key, value in UPLOADING.items() if key in here}
-        # Each batch must fit into a segment, also if its codec makes it larger.
+        # Each batch must fit into a segment and a request, also if its codec makes it larger.
         room = int(here["segment.bytes"]) // 2
-        limit = min(BATCH_BYTES, int(here["max.message.bytes"]), room)
+        request_room = self._cluster.settings.get("max_request_size", 2 * BATCH_BYTES) // 2
+        limit = min(BATCH_BYTES, int(here["max.message.bytes"]), room, request_room)
         if largest > room:
             filling["segment.bytes"] = str(2 * largest)
         await self._admin.create_topic(

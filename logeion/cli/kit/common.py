@@ -199,6 +199,7 @@ def create_cluster_client(bootstrap: str, timeout_s: float) -> Cluster:
         connect_timeout_s=min(5.0, timeout_s),
         deadline_s=timeout_s,
         security=profile.build_security_config(),
+        settings={name: value for name, value in profile.client_settings().items() if name == "max_request_size"},
     )
 
 
