@@ -185,7 +185,7 @@ class Accumulator:
     def fill_open_batches(self, stage: deque[Staged], placement: Placement) -> tuple[int, int]:
         """Moves records from the stage to open batches, up to the first that needs ``append``.
 
-        Returns their number and size. One loop for many records takes half the time of the calls for each.
+        Returns their number and size. One loop for many records is quicker than the calls for each.
         """
         queues, counts, current, by_key = self._queues, placement.counts, placement.sticky.current, placement.by_key
         room = self.buffer_bytes - self.used

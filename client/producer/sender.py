@@ -81,6 +81,7 @@ class Sender:
         self._awaited = False  # a caller waits for a batch that is not sent yet
         self._unanswered: WeakSet[Connection] = WeakSet()  # with acks=0: connections that may have unsent bytes
         self._task: asyncio.Task[None] | None = None
+        self._never = asyncio.Event()  # keeps that task from the garbage collector, also in a forked child
         self._steps: Iterator[None] = iter(())
         self._context = Context()  # the steps see the context variables of ``start``
         self._woken = False  # something has changed since the last look at the batches began
@@ -121,6 +122,7 @@ class Sender:
 
     def start(self) -> None:
         """Begins to send."""
+        self._loop = asyncio.get_running_loop()
         self._task = asyncio.create_task(self._watch_loop())
         self._steps, self._context = self._send_in_steps(), copy_context()
         self._loop.call_soon(self._step, context=self._context)
@@ -262,7 +264,7 @@ class Sender:
     async def _watch_loop(self) -> None:
         """Notices the end of the event loop, which cancels all tasks."""
         try:
-            await self._loop.create_future()
+            await self._never.wait()
         except BaseException as cause:
             self._stop_with_error(cause)
             raise

@@ -110,8 +110,8 @@ class Worker:
         machine.add_job_waiter(math.inf if until is None else until)
         try:
             self._run_queued_calls()
-            if machine.is_idle:
-                self._step()  # no further outcome can come for this request
+            if machine.is_idle and not self.stopped and self._crash is None:
+                self._step()  # no further outcome can come for this request, and the wait below gives the loop a turn
             else:
                 self._step_soon()
                 # Acknowledgements and renewals leave even if the program's loop never has to wait.
