@@ -8,7 +8,13 @@ import stat
 from collections.abc import Mapping
 
 from .config import Config
-from .kafka_variables import find_security_variables, variable_names_by_setting
+from .kafka_variables import (
+    RULES_VERSION,
+    SUPER_USERS,
+    find_security_variables,
+    select_variables,
+    variable_names_by_setting,
+)
 
 # The Dockerfile sets this variable to the path of its volume.
 VOLUME = "LOGEION_IMAGE_VOLUME"
@@ -25,6 +31,19 @@ PROPERTIES_FILES = [
     for name in ("server.properties", "kraft/server.properties", "kafka.properties")
 ]
 _PROPERTIES_BYTES_MAX = 1 << 20
+# A new data directory gets this file, with the version of the rules for Kafka's variables. Empty means 1. So an upgrade
+# opens no port, and no retention that was ignored deletes records.
+MARK = "obey-kafka-variables"
+
+
+def read_rules_version(directory: str | os.PathLike[str]) -> int:
+    """The version of the rules for Kafka's variables in this data directory. 0 without the file."""
+    path = os.path.join(directory, MARK)
+    try:
+        with open(path, "rb") as file:
+            return min(max(int(file.read(20)), 1), RULES_VERSION)
+    except (OSError, ValueError):
+        return int(os.path.exists(path))
 
 
 def is_mounted_secret(name: str) -> bool:
@@ -54,13 +73,16 @@ def _file_requests_security(path: str, environment: Mapping[str, str]) -> bool:
     except OSError:
         return True
     pairs = re.findall(r"^[ \t]*([\w.-]+)[ \t=:]+(.*)", text.replace("\\", ""), re.MULTILINE)
+    pairs = [pair for pair in pairs if pair[0] != SUPER_USERS]  # only those of the variables are obeyed
     pairs += [(setting, environment[name]) for setting, name in variable_names_by_setting(environment).items()]
     return bool(find_security_variables({f"KAFKA_{setting}": value for setting, value in pairs}))
 
 
 def list_security_warnings(config: Config) -> list[str]:
     """A warning for the log and for health, if Kafka's settings ask for security and the node is open."""
-    names = find_kafka_security_sources(os.environ) if os.environ.get(VOLUME) else []
+    if not os.environ.get(VOLUME):
+        return []
+    names = find_kafka_security_sources(select_variables(os.environ, read_rules_version(config.node.data_dir)))
     ports = [
         str(each.port)
         for each in config.listeners.all_listeners()

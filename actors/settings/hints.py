@@ -6,6 +6,7 @@ import contextlib
 import difflib
 import re
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 
 from logeion.log.config import TOPIC_CONFIGS
 
@@ -18,12 +19,22 @@ _ALSO_OF_CLIENTS = (
     "confluent.",
     "connections.max.idle.",
     "fetch.max.",
+    "max.message.bytes",
     "metric.",
     "socket.send.",
     "socket.receive.",
     "ssl.key",
     "ssl.trust",
 )
+# The clients of a single node do not notice that these are ignored: roles, replication, internal topics and tuning.
+_HARMLESS_FOR_ONE_NODE = """
+    node.id broker.* reserved.broker.max.id cluster.id process.roles controller.* controlled.shutdown.* zookeeper.*
+    inter.broker.* security.inter.broker.protocol sasl.mechanism.*.protocol replica.* *.replication.factor
+    auto.leader.rebalance.enable leader.imbalance.* offsets.topic.* transaction.state.log.* share.coordinator.*
+    metadata.log.* log.dir log.dirs *.threads* num.replica.fetchers socket.*.buffer.bytes queued.max.requests
+    *.purgatory.* metric.reporters confluent.balancer.* confluent.license.* confluent.metrics.* confluent.support.*
+    delete.topic.enable=true
+"""
 _OTHER_UNIT = re.compile(r"\.(d|days?|h|hrs?|hours?|mins?|minutes?|s|secs?|seconds?)$")
 _OTHER_SIZE = re.compile(r"\.([kmgt]i?b|[a-z]+bytes|size)$")
 
@@ -99,8 +110,8 @@ def dynamic_broker_config_hint(name: str, value: str | None, *, of_node: bool) -
     return "set it on each topic"
 
 
-def ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
-    """One warning that names all variables for Kafka's brokers, or none."""
+def ignored_variable_warnings(environment: Mapping[str, str], *, is_alone: bool = False) -> list[str]:
+    """A warning that names all variables for Kafka's brokers. If the node ``is_alone``, harmless ones get another."""
     rows = {
         name: row
         for name in sorted(environment)
@@ -111,5 +122,18 @@ def ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
     }
     if all(to_dotted_name(name).startswith(_ALSO_OF_CLIENTS) for name in rows):
         return []
-    each = ", ".join(f"{name} ({format_advice(row, environment[name])})" for name, row in rows.items())
-    return [f"Kafka's variables have no effect: {each}. A setting section.key has the variable LOGEION_SECTION__KEY"]
+    harmless = [name for name in rows if is_alone and _is_harmless_for_one_node(name, environment[name])]
+    warnings = []
+    if each := [f"{name} ({format_advice(rows[name], environment[name])})" for name in rows if name not in harmless]:
+        warnings.append(
+            f"Kafka's variables have no effect{', so the node may behave unlike Kafka' * is_alone}: {', '.join(each)}. "
+            "A setting section.key has the variable LOGEION_SECTION__KEY"
+        )
+    if harmless:
+        warnings.append(f"Kafka's variables have no effect, which is harmless for one node: {', '.join(harmless)}")
+    return warnings
+
+
+def _is_harmless_for_one_node(name: str, value: str) -> bool:
+    forms = to_dotted_name(name), f"{to_dotted_name(name)}={value.strip().lower()}"
+    return any(fnmatchcase(forms["=" in pattern], pattern) for pattern in _HARMLESS_FOR_ONE_NODE.split())

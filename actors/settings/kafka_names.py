@@ -158,6 +158,7 @@ KAFKA_SETTINGS: dict[str, Equivalent] = {
     "log.retention.hours": _equivalent_in_ms("retention.ms", 3_600_000),
     "log.roll.hours": _equivalent_in_ms("segment.ms", 3_600_000),
     "log.roll.jitter.hours": _equivalent_in_ms("segment.jitter.ms", 3_600_000),
+    "max.message.bytes": Equivalent("max.message.bytes"),  # Bitnami's KAFKA_MAX_MESSAGE_BYTES
     "offsets.retention.minutes": _equivalent_in_ms("groups.offsets_retention_ms", 60_000),
     "replica.selector.class": Equivalent("replica.selector", "as rack or leader", _translate_replica_selector),
     "sasl.oauthbearer.clock.skew.seconds": _equivalent_in_ms("sasl.clock_skew_ms", 1_000),

@@ -1,16 +1,16 @@
-"""Reads the listeners and topic defaults in the variables of Apache's, Confluent's and Bitnami's images. Pure."""
+"""Reads the variables of Apache's, Confluent's and Bitnami's images that our image obeys. Pure."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
 from logeion.wire.errors import ConfigError
 
 from .addresses import format_address, is_wildcard_host, parse_address
-from .kafka_names import find_equivalent_setting, to_dotted_name
+from .kafka_names import KAFKA_SETTINGS, find_equivalent_setting, to_dotted_name
 from .listeners import Listener
 from .loading import PREFIX, Loaded, load_config
 from .translation import translate_settings
@@ -18,15 +18,58 @@ from .translation import translate_settings
 _BOUND, _ADVERTISED = "listeners", "advertised.listeners"
 _PROTOCOLS, _CONTROLLERS = "listener.security.protocol.map", "controller.listener.names"
 LISTENER_SETTINGS = (_BOUND, _ADVERTISED, _PROTOCOLS, _CONTROLLERS)
-_AUTHORIZER, _ALLOWS = "authorizer.class.name", "allow.everyone.if.no.acl.found"
+_AUTHORIZER, _ALLOWS, SUPER_USERS = "authorizer.class.name", "allow.everyone.if.no.acl.found", "super.users"
+ANONYMOUS = "User:ANONYMOUS"
+# Of groups, transactions and requests. The sizes of internal topics do not matter to one node.
+LIMIT_SETTINGS = [
+    setting
+    for setting, row in KAFKA_SETTINGS.items()
+    if row.ours.startswith(("groups.", "transactions.", "limits.frame_bytes"))
+    and not setting.startswith(("offsets.topic.", "transaction.state.log."))
+]
+# The rules of the image have a version, which a data directory keeps. 1 is that of 0.4.0, and 0 obeys no variable.
+RULES_VERSION = 2
+_SINCE_VERSION_2 = (*LIMIT_SETTINGS, SUPER_USERS, "max.message.bytes")
 _OF_BITNAMI = ("KAFKA_CFG_ADVERTISED_LISTENERS", "KAFKA_CFG_ZOOKEEPER_CONNECT", "ALLOW_PLAINTEXT_LISTENER")
 _SECURITY = re.compile(r"\b(sasl|ssl|tls)\b|^client\.(users|passwords)$")
 
 
 def variable_names_by_setting(environment: Mapping[str, str]) -> dict[str, str]:
-    """The name of the variable for each of Kafka's settings. Bitnami's KAFKA_CFG_… wins."""
-    names = sorted(environment, key=lambda name: (name.startswith("KAFKA_CFG_"), name))
+    """The name of the variable for each of Kafka's settings. KAFKA_X wins over Bitnami's KAFKA_CFG_X."""
+    names = sorted(environment, key=lambda name: (not name.startswith("KAFKA_CFG_"), name))
     return {to_dotted_name(name): name for name in names if name.startswith("KAFKA_") and environment[name].strip()}
+
+
+def select_variables(environment: Mapping[str, str], version: int = RULES_VERSION) -> dict[str, str]:
+    """The environment without the variables that the rules of this version override, or do not know."""
+    conflicts = _find_conflicts(environment)
+    if version >= 2:
+        left_out = set(conflicts.values())
+    else:
+        left_out = {*conflicts, *(name for name in environment if to_dotted_name(name) in _SINCE_VERSION_2)}
+    return {name: text for name, text in environment.items() if name not in left_out}
+
+
+def conflict_warnings(environment: Mapping[str, str], settings: Collection[str], version: int) -> list[str]:
+    """A warning for each of these settings that has two values. It shows them, so none may be a secret."""
+    return [
+        f"{first}={environment[first]} and {second}={environment[second]} differ, and the "
+        f"{'first' if version >= 2 else 'second'} wins: remove one"
+        for first, second in _find_conflicts(environment).items()
+        if to_dotted_name(first) in settings
+    ]
+
+
+def _find_conflicts(environment: Mapping[str, str]) -> dict[str, str]:
+    """For each KAFKA_X, the KAFKA_CFG_X that has another value."""
+    winners = variable_names_by_setting(environment)
+    return {
+        winner: name
+        for name, text in sorted(environment.items())
+        if name.startswith("KAFKA_CFG_") and text.strip()
+        if not (winner := winners[to_dotted_name(name)]).startswith("KAFKA_CFG_")
+        and environment[winner].strip() != text.strip()
+    }
 
 
 def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[str]]:
@@ -57,11 +100,18 @@ def _load_translated_settings(given: Mapping[str, str]) -> Loaded:
 
 
 def find_permissive_authorizer_vars(environment: Mapping[str, str]) -> list[str]:
-    """The variables that turn on Kafka's own authorizer, if it allows everything that has no ACL."""
-    names = [variable_names_by_setting(environment).get(setting, "") for setting in (_AUTHORIZER, _ALLOWS)]
-    kind, allows = (environment.get(name, "").strip() for name in names)
-    is_kafkas = kind.rpartition(".")[2] in ("StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer")
-    return names if is_kafkas and allows.lower() == "true" else []
+    """The variables that turn on Kafka's own authorizer, if it admits a client without a login and without an ACL."""
+    variables = variable_names_by_setting(environment)
+    kind, super_users = (environment.get(variables.get(setting, ""), "") for setting in (_AUTHORIZER, SUPER_USERS))
+    is_kafkas = kind.strip().rpartition(".")[2] in ("StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer")
+    if is_kafkas and (allows_if_no_acl(environment) or ANONYMOUS in map(str.strip, super_users.split(";"))):
+        return [variables[setting] for setting in (_AUTHORIZER, _ALLOWS, SUPER_USERS) if setting in variables]
+    return []
+
+
+def allows_if_no_acl(environment: Mapping[str, str]) -> bool:
+    """Whether Kafka's authorizer would allow everything that has no ACL."""
+    return [text.lower() for text in _read_list_setting(environment, _ALLOWS)] == ["true"]
 
 
 def find_security_variables(environment: Mapping[str, str]) -> list[str]:

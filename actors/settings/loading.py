@@ -10,6 +10,7 @@ from __future__ import annotations
 import codecs
 import difflib
 import functools
+import re
 import sys
 import typing
 from collections.abc import Mapping
@@ -27,6 +28,11 @@ from .config import Config
 
 PREFIX = "LOGEION_"
 VOTERS_MAX = 9
+FILE_BYTES_MAX, DEPTH_MAX = 4 << 20, 100
+# The parser's time and memory grow with the square of a key's parts, so such a key is refused before it runs.
+_DEEP_KEY = rf"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){{{DEPTH_MAX}}}"""
+# A password is before the host. An @ after the host and its port belongs to the path.
+_URL_WITH_PATH = r"\w+://(\[[^/@]*\]|[^/@:]+)(:\d+)?/"
 
 
 class Loaded(msgspec.Struct, frozen=True):
@@ -35,7 +41,7 @@ class Loaded(msgspec.Struct, frozen=True):
     config: Config
     origins: dict[str, str]
     warnings: list[str] = []
-    obeys_kafka: bool = False  # whether the container image applies Kafka's variables
+    kafka_rules: int = 0  # the version of the rules by which the container image applies Kafka's variables
 
 
 def load_config(
@@ -78,6 +84,17 @@ def load_config(
     return Loaded(config, origins, warnings)
 
 
+def override_defaults(loaded: Loaded, texts: Mapping[str, str], origin: str) -> Loaded:
+    """Sets each ``section.key`` that still has its default, from a variable's text. Raises ``ConfigError``."""
+    config, origins = loaded.config, dict(loaded.origins)
+    for name, text in texts.items():
+        section, _, key = name.partition(".")
+        if origins[name] == "default":
+            config = _apply_layer(config, origins, {section: {key: text}}, origin, texts=True)
+    _validate_semantics(config, origins)
+    return msgspec.structs.replace(loaded, config=config, origins=origins)
+
+
 def all_setting_keys() -> list[tuple[str, str]]:
     """All settings as (section, key), in the order of the sections."""
     return [(section, key) for section in Config.__struct_fields__ for key in _field_types(section)]
@@ -107,17 +124,37 @@ def _settings_by_joined_name() -> dict[str, tuple[str, str]]:
 
 
 def _read_toml_file(file: Path) -> dict[str, Any]:
+    too_deep = ConfigError(
+        f"{file}: tables or lists are nested more than {DEPTH_MAX} deep: check that it is the right file"
+    )
     try:
-        parsed = msgspec.toml.decode(_decode_file_text(file.read_bytes()))
+        with file.open("rb") as opened:
+            data = opened.read(FILE_BYTES_MAX + 1)
+        if len(data) > FILE_BYTES_MAX:
+            raise ConfigError(
+                f"{file}: the file has more than {FILE_BYTES_MAX >> 20} MiB: check that it is the right file"
+            )
+        if re.search(_DEEP_KEY, text := _decode_file_text(data)):
+            raise too_deep
+        parsed = msgspec.toml.decode(text)
+    except RecursionError:
+        raise too_deep from None
     except OSError as error:
         raise ConfigError(f"{file}: the file cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise ConfigError(f"{file}: line {line} is not UTF-8: save the file as UTF-8") from error
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, ValueError) as error:  # a number may have too many digits
         raise ConfigError(f"{file}: {error}") from error
+    if _is_deeper(parsed, DEPTH_MAX):
+        raise too_deep
     assert isinstance(parsed, dict)
     return parsed
+
+
+def _is_deeper(value: object, levels: int) -> bool:
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    return levels < 0 or any(_is_deeper(item, levels - 1) for item in items)
 
 
 def _decode_file_text(data: bytes) -> str:
@@ -222,7 +259,8 @@ def _validate_semantics(config: Config, origins: Mapping[str, str]) -> None:
             raise ConfigError(
                 f"{origins[setting]}: {setting} is empty; to listen for clients of this host only, write 127.0.0.1"
             )
-    if set(config.sasl.jwks_url) & set("?@#"):
+    url = config.sasl.jwks_url
+    if set(url) & set("?#") or ("@" in url and not re.match(_URL_WITH_PATH, url)):
         raise ConfigError(
             f"{origins['sasl.jwks_url']}: sasl.jwks_url may have neither a query nor a password, because settings are "
             "shown and logged; download such an address into sasl.jwks_file"

@@ -115,8 +115,8 @@ def run(
             erase_data(directory)
         check_directory_identity(directory, config.node.id)
         generation.check_or_init_generation(directory, config.cluster.generation)
-        if loaded.obeys_kafka:
-            mark_directory_for_kafka_vars(directory)
+        if loaded.kafka_rules:
+            mark_directory_for_kafka_vars(directory, loaded.kafka_rules)
     except (ConfigError, StartError) as error:
         return report_start_error(error, config_file=options.config_file)
     set_up_logging(config.log, f"command/{config.node.id}")

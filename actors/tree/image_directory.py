@@ -7,16 +7,54 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from logeion import host
 from logeion.volumes import KAFKA_DIRS, SUBFOLDER, log_dirs_from_environment
 
+from ..settings.kafka_variables import select_variables
+from ..settings.loading import Loaded
 from .claim import META, NODES, TREE_LOCK
 
 # The Dockerfile's user.
 IMAGE_UID = 9092
+_DATA_DIR = "node.data_dir"
 
 
-def choose_data_directory(named: str, volume: str) -> tuple[str, str]:
+def lacks_directory(loaded: Loaded) -> bool:
+    """Whether the command names no data directory, and cannot use the default one."""
+    is_default = loaded.origins[_DATA_DIR] == "default"
+    return is_default and not os.path.lexists(loaded.config.node.data_dir) and not os.access(".", os.W_OK)
+
+
+def choose_directory(loaded: Loaded, environment: Mapping[str, str], volume: str, *, is_alone: bool) -> Loaded:
+    """The settings with the image's choice of the data directory. That of a flag or a file stays."""
+    origin, named = loaded.origins[_DATA_DIR], loaded.config.node.data_dir
+    used, reason = named, ""
+    if origin == "default":
+        used = _choose_default_directory(environment, volume, is_alone=is_alone)
+    elif origin.startswith("environment"):
+        used, reason = _choose_for_variable(named, volume)
+    if reason:
+        warning = f"{origin} names {named}, but the data is in {used}, because {reason}"
+        loaded = replace(loaded, origins=loaded.origins | {_DATA_DIR: "default"}, warnings=[*loaded.warnings, warning])
+    return replace(loaded, config=replace(loaded.config, node=replace(loaded.config.node, data_dir=used)))
+
+
+def directory_warnings(
+    loaded: Loaded, environment: Mapping[str, str], volume: str, *, image_command: bool
+) -> list[str]:
+    """Warnings about data that may not outlast the container."""
+    used, warnings = loaded.config.node.data_dir, []
+    is_in_volume = _is_within(used, volume) or _find_mount(used) is not None
+    if (image_command or loaded.origins[_DATA_DIR] == "default") and not is_in_volume:
+        warnings.append(
+            f"the data is in {os.path.abspath(used)}, which is deleted with the container: mount a volume there"
+        )
+    return warnings + _unused_volume_warnings(environment, volume, used)
+
+
+def _choose_for_variable(named: str, volume: str) -> tuple[str, str]:
     """The data directory of the image's command, and the reason if that is not the variable's.
 
     Up to 0.3.0 that command ignored the variable. Such a container must still start, and keep its data.
@@ -38,21 +76,23 @@ def choose_data_directory(named: str, volume: str) -> tuple[str, str]:
     return chosen, reason
 
 
-def choose_default_directory(environment: Mapping[str, str], volume: str, *, is_alone: bool) -> str:
+def _choose_default_directory(environment: Mapping[str, str], volume: str, *, is_alone: bool) -> str:
     """The directory that has a node's data. Otherwise Kafka's volume for a lone node, or else the image's volume."""
     if any(os.path.exists(os.path.join(volume, name)) for name in (META, NODES)):
         return volume
-    named, mounts = log_dirs_from_environment(environment), _find_kafka_mounts(environment, volume)
+    mounts = _find_kafka_mounts(environment, volume)
     for directory in mounts:
         if _has_node_data(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
+    # The variable that wins comes first. The other's volume is still better than none.
+    named = log_dirs_from_environment(select_variables(environment)) + log_dirs_from_environment(environment)
     for directory in named or KAFKA_DIRS:
         if is_alone and directory in mounts and not _unwritable_reason(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
     return volume
 
 
-def unused_volume_warnings(environment: Mapping[str, str], volume: str, used: str) -> list[str]:
+def _unused_volume_warnings(environment: Mapping[str, str], volume: str, used: str) -> list[str]:
     """A warning for each volume of Kafka's that does not hold the directory ``used``."""
     warnings: dict[str, str] = {}
     for directory, mount in _find_kafka_mounts(environment, volume).items():
@@ -63,11 +103,6 @@ def unused_volume_warnings(environment: Mapping[str, str], volume: str, used: st
                 "volume, or the next container may start without data"
             )
     return list(warnings.values())
-
-
-def is_in_volume(directory: str, volume: str) -> bool:
-    """Whether the image's volume or another one holds this directory."""
-    return _is_within(directory, volume) or _find_mount(directory) is not None
 
 
 def _unwritable_reason(directory: str) -> str:

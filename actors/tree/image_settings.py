@@ -6,6 +6,7 @@ then must still start. So an unusable value of these gets a warning, and no erro
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -19,23 +20,28 @@ from logeion.wire.errors import ConfigError
 from ..lanes.bind import bind
 from ..settings import hints
 from ..settings.addresses import parse_address
-from ..settings.container import VOLUME, find_kafka_security_sources, find_properties_files
+from ..settings.container import MARK, VOLUME, find_kafka_security_sources, find_properties_files, read_rules_version
+from ..settings.kafka_names import to_dotted_name
 from ..settings.kafka_variables import (
+    ANONYMOUS,
+    LIMIT_SETTINGS,
     LISTENER_SETTINGS,
+    RULES_VERSION,
+    SUPER_USERS,
+    allows_if_no_acl,
+    conflict_warnings,
     find_permissive_authorizer_vars,
     read_listeners,
     read_topic_defaults,
+    select_variables,
     variable_names_by_setting,
 )
-from ..settings.loading import Loaded, load_config
+from ..settings.loading import Loaded, load_config, override_defaults
+from ..settings.translation import translate_settings
 from .claim import META, unusable_directory_error
-from .image_directory import choose_data_directory, choose_default_directory, is_in_volume, unused_volume_warnings
+from .image_directory import choose_directory, directory_warnings, lacks_directory
 from .secured import check_listeners
 
-# Kafka's variables apply only to a new data directory, which gets this empty file. So an upgrade opens no port, and
-# no retention that was ignored deletes records.
-MARK = "obey-kafka-variables"
-DATA_DIR = "node.data_dir"
 _BIND = "LOGEION_LISTENERS__BIND"
 _LISTENER = {"listeners.bind": ["0.0.0.0"], "listeners.advertise": "127.0.0.1"}
 _OF_KAFKA = "Kafka's variables"
@@ -69,65 +75,97 @@ def load_config_with_image_layers(
             warnings.append(f"{_BIND} has no effect, so the node may listen on all its addresses: {error}")
             environment = {name: text for name, text in environment.items() if name != _BIND}
     loaded = load_config(file, environment, flags, defaults)
-    origin, used = loaded.origins[DATA_DIR], loaded.config.node.data_dir
-    if image_command or (origin == "default" and not os.path.lexists(used) and not os.access(".", os.W_OK)):
+    if image_command or lacks_directory(loaded):
         is_alone = opens_listener and nodes == 1 and not loaded.config.cluster.voters
-        loaded = load_config(file, environment, flags, {**(_LISTENER if opens_listener else {}), **defaults})
-        if origin == "default":
-            used = choose_default_directory(environment, volume, is_alone=is_alone)
-        elif origin.startswith("environment"):
-            named, (used, reason) = used, choose_data_directory(used, volume)
-            if reason:
-                warnings.append(f"{origin} names {named}, but the data is in {used}, because {reason}")
-                loaded.origins[DATA_DIR] = "default"
-        loaded = replace(loaded, config=replace(loaded.config, node=replace(loaded.config.node, data_dir=used)))
+        loaded = choose_directory(loaded, environment, volume, is_alone=is_alone)
+        if opens_listener:
+            unset = {name.partition(".")[2]: value for name, value in _LISTENER.items() if name not in defaults}
+            loaded = _override_section_defaults(loaded, "listeners", unset, origin="default")
         if is_alone:
             loaded = _apply_kafka_variables(loaded, environment, tries_ports)
     warnings += [f"{path} has no effect: give its settings as variables" for path in find_properties_files()]
-    if (image_command or origin == "default") and not is_in_volume(used, volume):
-        warnings.append(
-            f"the data is in {os.path.abspath(used)}, which is deleted with the container: mount a volume there"
-        )
-    loaded.warnings.extend([*warnings, *unused_volume_warnings(environment, volume, used)])
-    return loaded
+    return _warn(loaded, *warnings, *directory_warnings(loaded, environment, volume, image_command=image_command))
 
 
-def mark_directory_for_kafka_vars(directory: Path) -> None:
+def mark_directory_for_kafka_vars(directory: Path, version: int = RULES_VERSION) -> None:
     """Lets Kafka's variables apply at later starts too. Call it before META is written. Raises ``StartError``."""
     try:
-        if not (directory / MARK).exists():
-            (directory / MARK).touch()
+        if read_rules_version(directory) != version:
+            with open(directory / MARK, "w") as file:
+                print(version, file=file, flush=True)
+                os.fsync(file.fileno())
             Files().sync_dir(str(directory))
     except OSError as error:
         raise unusable_directory_error(directory, error) from error
 
 
-def _apply_kafka_variables(loaded: Loaded, environment: Mapping[str, str], tries_ports: bool) -> Loaded:
-    directory, ignored = Path(loaded.config.node.data_dir), hints.ignored_variable_warnings(environment)
-    if os.path.exists(directory / META) and not os.path.exists(directory / MARK):
-        if ignored:
-            loaded.warnings.append(
-                f"{directory} is from an earlier release or another command. To let Kafka's listeners and topic "
-                f"defaults apply, including retention, create the file {directory / MARK} and restart"
-            )
+def _apply_kafka_variables(loaded: Loaded, given: Mapping[str, str], tries_ports: bool) -> Loaded:
+    directory, ignored = Path(loaded.config.node.data_dir), hints.ignored_variable_warnings(given)
+    version = read_rules_version(directory) if os.path.exists(directory / META) else RULES_VERSION
+    environment = select_variables(given, version)
+    if (not version and ignored) or (version and environment != select_variables(given)):
+        loaded = _warn(
+            loaded,
+            f"{directory} is from an earlier release or another command. To let Kafka's variables apply as in a new "
+            f"directory, including retention, write {RULES_VERSION} into the file {directory / MARK} and restart",
+        )
+    if not version:
         return loaded
     theirs, read = read_topic_defaults(environment)
-    warnings = [text for text in loaded.warnings if text not in ignored] + theirs.warnings
-    loaded = _apply_topic_defaults(loaded, theirs)
-    # Kafka's variables must not loosen the ACLs that our own settings turn on.
-    if (of_acls := find_permissive_authorizer_vars(environment)) and not _is_explicitly_set(loaded, "acls.enabled"):
-        loaded = _override_section_defaults(loaded, "acls", {"enabled": True, "allow_if_no_acl": True})
-        read += of_acls
-    names = [name for setting, name in variable_names_by_setting(environment).items() if setting in LISTENER_SETTINGS]
+    loaded = replace(loaded, warnings=[text for text in loaded.warnings if text not in ignored] + theirs.warnings)
+    variables = variable_names_by_setting(environment)
+    limits = [variables[setting] for setting in LIMIT_SETTINGS if setting in variables]
+    loaded = _apply_variables(_apply_topic_defaults(loaded, theirs), environment, limits)
+    loaded, of_acls = _apply_kafka_authorizer(loaded, environment)
+    listeners = [name for setting, name in variables.items() if setting in LISTENER_SETTINGS]
     try:
         loaded = _apply_kafka_listeners(loaded, environment, tries_ports)
     except ConfigError as error:
-        if names:
-            warnings.append(f"Kafka's listeners ({', '.join(names)}) have no effect: {error}")
-    if directory.parent in map(Path, log_dirs_from_environment(environment)):
-        read += LOG_DIR_VARIABLES
-    rest = {name: text for name, text in environment.items() if name not in (*read, *names)}
-    return replace(loaded, warnings=warnings + hints.ignored_variable_warnings(rest), obeys_kafka=True)
+        if listeners:
+            loaded = _warn(loaded, f"Kafka's listeners ({', '.join(listeners)}) have no effect: {error}")
+    settings = set(map(to_dotted_name, (*read, *limits, *of_acls, *listeners)))
+    loaded = _warn(loaded, *conflict_warnings(given, settings, version))
+    if directory.parent in map(Path, log_dirs_from_environment(given)):
+        settings.update(map(to_dotted_name, LOG_DIR_VARIABLES))
+    rest = {
+        name: text
+        for name, text in given.items()
+        if not (name.startswith("KAFKA_") and to_dotted_name(name) in settings)
+    }
+    return replace(_warn(loaded, *hints.ignored_variable_warnings(rest, is_alone=True)), kafka_rules=version)
+
+
+def _apply_variables(loaded: Loaded, environment: Mapping[str, str], names: list[str]) -> Loaded:
+    """Puts these variables in the place of defaults. An unusable one gets a warning."""
+
+    def apply(to: Loaded, *together: str) -> Loaded:
+        texts, warnings = translate_settings({name: environment[name].strip() for name in together})
+        return _warn(override_defaults(to, texts, _OF_KAFKA), *warnings)
+
+    # A lower and an upper limit may be valid only together.
+    with contextlib.suppress(ConfigError):
+        return apply(loaded, *names)
+    for name in names:
+        try:
+            loaded = apply(loaded, name)
+        except ConfigError as error:
+            loaded = _warn(loaded, f"{name} has no effect: {str(error).partition(': ')[2]}")
+    return loaded
+
+
+def _apply_kafka_authorizer(loaded: Loaded, environment: Mapping[str, str]) -> tuple[Loaded, list[str]]:
+    """The settings with an authorizer that locks nobody out at first, and the variables that were read."""
+    names = find_permissive_authorizer_vars(environment)
+    # Kafka's variables must not loosen the ACLs that our own settings turn on.
+    if not names or _is_explicitly_set(loaded, "acls.enabled"):
+        return loaded, []
+    changed = _apply_variables(loaded, environment, [name for name in names if to_dotted_name(name) == SUPER_USERS])
+    if allows_if_no_acl(environment):
+        return _override_section_defaults(changed, "acls", {"enabled": True, "allow_if_no_acl": True}), names
+    has_logins = loaded.config.listeners.any_uses_tls_or_sasl or find_kafka_security_sources(environment)
+    if ANONYMOUS in changed.config.acls.super_users and not has_logins:
+        return _override_section_defaults(changed, "acls", {"enabled": True}), names
+    return loaded, []
 
 
 def _apply_topic_defaults(loaded: Loaded, theirs: Loaded) -> Loaded:
@@ -175,11 +213,17 @@ def _apply_kafka_listeners(loaded: Loaded, environment: Mapping[str, str], tries
     return loaded
 
 
-def _override_section_defaults(loaded: Loaded, section: str, values: Mapping[str, object]) -> Loaded:
-    """Puts Kafka's values in the place of defaults."""
+def _override_section_defaults(
+    loaded: Loaded, section: str, values: Mapping[str, object], origin: str = _OF_KAFKA
+) -> Loaded:
+    """Puts these values in the place of defaults."""
     unset = {key: value for key, value in values.items() if not _is_explicitly_set(loaded, f"{section}.{key}")}
     config = replace(loaded.config, **{section: replace(getattr(loaded.config, section), **unset)})
-    return replace(loaded, config=config, origins=loaded.origins | {f"{section}.{key}": _OF_KAFKA for key in unset})
+    return replace(loaded, config=config, origins=loaded.origins | {f"{section}.{key}": origin for key in unset})
+
+
+def _warn(loaded: Loaded, *warnings: str) -> Loaded:
+    return replace(loaded, warnings=[*loaded.warnings, *warnings])
 
 
 def _is_explicitly_set(loaded: Loaded, setting: str) -> bool:

@@ -88,6 +88,31 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
         load_config(tmp_path / "nowhere.toml")
 
 
+@pytest.mark.parametrize(
+    ("start", "part", "times", "end", "said"),
+    [
+        ("", "# a comment\n", 400_000, "", "more than 4 MiB"),
+        ("a = ", "[", 5_000, "", "nested"),
+        ("[topics.configs]\n", "a.", 1_000_000, "a = 1", "nested"),
+        ("[topics.configs]\n", "a." * 50 + "a = {", 30, "}" * 30, "nested"),
+        ("node.id = ", "1", 5_000, "", "digits"),
+    ],
+    ids=range(5),
+)
+def test_a_file_has_limits(tmp_path: Path, start: str, part: str, times: int, end: str, said: str) -> None:
+    (tmp_path / "node.toml").write_text(start + part * times + end)
+    with pytest.raises(ConfigError, match=rf"node\.toml: .*{said}"):
+        load_config(tmp_path / "node.toml")
+
+
+def test_the_address_of_keys_may_have_an_at_sign_only_in_its_path() -> None:
+    for url in ("https://127.0.0.1/jwk/shop@example.org", "https://[::1]:8443/@shop/keys"):
+        assert load_config(flags={"sasl.jwks_url": url}).config.sasl.jwks_url == url
+    for url in ("https://ann:hidden@127.0.0.1/keys", "https://ann:hidden/x@127.0.0.1/", "ann:hidden@127.0.0.1"):
+        with pytest.raises(ConfigError, match=r"^(?!.*hidden).*nor a password"):
+            load_config(flags={"sasl.jwks_url": url})
+
+
 def test_a_file_that_is_not_text_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "node.toml"
     file.write_bytes(b"\xff\xfe\x00")

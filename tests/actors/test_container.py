@@ -207,8 +207,15 @@ def list_listeners(loaded):
     [
         ({}, [OUTSIDE, INSIDE]),
         ({"KAFKA_LISTENERS": ""}, [INSIDE, "0.0.0.0 1234 localhost:1234"]),
-        ({"KAFKA_LISTENERS": "", "KAFKA_CFG_ADVERTISED_LISTENERS": "PLAINTEXT://box:5"}, ["0.0.0.0 9092 box:5"]),
-        ({"KAFKA_CFG_LISTENERS": "PLAINTEXT://[::]:9094"}, ["0.0.0.0,:: 9094"]),
+        (
+            {
+                "KAFKA_LISTENERS": "",
+                "KAFKA_ADVERTISED_LISTENERS": "",
+                "KAFKA_CFG_ADVERTISED_LISTENERS": "PLAINTEXT://box:5",
+            },
+            ["0.0.0.0 9092 box:5"],
+        ),
+        ({"KAFKA_LISTENERS": "PLAINTEXT://[::]:9094"}, ["0.0.0.0,:: 9094"]),
         (
             {"KAFKA_ADVERTISED_LISTENERS": "IN://:5", "HOSTNAME": "box"},
             ["127.0.0.1 9092 127.0.0.1:9092", "0.0.0.0 19092 box:5"],
@@ -327,6 +334,7 @@ def test_a_taken_port_of_kafkas_gets_a_warning_at_the_start_but_not_beside_the_r
         ("#authorizer.class.name=A\nlistener.security.protocol.map=IN:PLAINTEXT,SSL:SSL", False),
         ("listeners=SSL://:9093", False),
         ("authorizer.class.name = A\r\n", True),
+        ("authorizer.class.name=StandardAuthorizer\nsuper.users=User:ANONYMOUS", True),
         ("listener.security.protocol.map=A:PLAINTEXT,\\\n  IN\\:SASL_SSL", True),
     ],
 )
@@ -355,3 +363,102 @@ def test_an_authorizer_that_allows_everyone_is_translated_but_does_not_loosen_ou
     assert loaded.config.acls.enabled and loaded.config.acls.allow_if_no_acl
     assert not start(OWN, **given, LOGEION_ACLS__ENABLED="true").config.acls.allow_if_no_acl
     assert list_listeners(start(OWN, **given | {"KAFKA_AUTHORIZER_CLASS_NAME": "my.Rules"})) == [DEFAULT]
+
+
+AUTHORIZER = {"KAFKA_AUTHORIZER_CLASS_NAME": "StandardAuthorizer", "KAFKA_SUPER_USERS": "User:ann;User:ANONYMOUS"}
+
+
+@pytest.mark.parametrize("allows", [True, False])
+def test_the_authorizer_comes_with_its_super_users(start, allows):
+    given = SERVICE | AUTHORIZER | {"KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": str(allows)}
+    loaded = start(OWN, **given)
+    acls = loaded.config.acls
+    assert (acls.enabled, acls.allow_if_no_acl, acls.super_users) == (True, allows, ["User:ann", "User:ANONYMOUS"])
+    assert list_listeners(loaded) == [OUTSIDE, INSIDE] and not loaded.warnings
+    assert not start(OWN, **given, LOGEION_ACLS__ENABLED="true").config.acls.super_users
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"KAFKA_SUPER_USERS": "User:ann"},
+        {"KAFKA_SUPER_USERS": "ann;User:ANONYMOUS"},
+        {"LOGEION_ACLS__SUPER_USERS": "User:ann"},
+        {"LOGEION_LISTENERS__PROTOCOL": "SASL_PLAINTEXT"},
+        {"KAFKA_LISTENERS": "SASL_SSL://:9095"},
+    ],
+)
+def test_an_authorizer_that_could_lock_clients_out_stays_off(start, changes):
+    loaded = start(OWN, **SERVICE | AUTHORIZER | changes)
+    assert loaded.config.acls.enabled is False and "KAFKA_AUTHORIZER_CLASS_NAME" in loaded.warnings[-1]
+
+
+def test_the_limits_of_transactions_groups_and_messages_apply_below_our_own(start):
+    loaded = start(
+        OWN,
+        KAFKA_TRANSACTION_MAX_TIMEOUT_MS="3600000",
+        KAFKA_CFG_GROUP_MAX_SESSION_TIMEOUT_MS="5000",
+        KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS="100",
+        KAFKA_GROUP_MAX_SIZE="7",
+        LOGEION_GROUPS__MAX_SIZE="8",
+        KAFKA_SOCKET_REQUEST_MAX_BYTES="2147483647",
+        KAFKA_MAX_MESSAGE_BYTES="5000000",
+    )
+    config, groups = loaded.config, loaded.config.groups
+    assert (groups.min_session_timeout_ms, groups.max_session_timeout_ms, groups.max_size) == (100, 5000, 8)
+    assert (config.transactions.max_timeout_ms, config.limits.frame_bytes) == (3_600_000, 2**31 - 1)
+    assert config.topics.configs == {"max.message.bytes": "5000000"} and not loaded.warnings
+
+
+@pytest.mark.parametrize("name", ["KAFKA_GROUP_MAX_SESSION_TIMEOUT_MS", "KAFKA_OFFSETS_RETENTION_MINUTES"])
+@pytest.mark.parametrize("text", ["long", "-5", "0"])
+def test_an_unusable_limit_gets_a_warning_and_the_others_apply(start, name, text):
+    loaded = start(OWN, **{name: text}, KAFKA_TRANSACTION_MAX_TIMEOUT_MS="5")
+    [warning] = loaded.warnings
+    assert warning.startswith(name) and loaded.config.groups == Config().groups
+    assert loaded.config.transactions.max_timeout_ms == 5
+
+
+def test_harmless_variables_have_a_warning_of_their_own(start):
+    harmless = ["KAFKA_NODE_ID", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "KAFKA_PROCESS_ROLES"]
+    loaded = start(OWN, **dict.fromkeys(harmless, "1"), KAFKA_CREATE_TOPICS="a:1:1", KAFKA_DELETE_TOPIC_ENABLE="false")
+    found = [re.findall(r"KAFKA_\w+", warning) for warning in loaded.warnings]
+    assert found == [["KAFKA_CREATE_TOPICS", "KAFKA_DELETE_TOPIC_ENABLE"], harmless]
+    [warning] = start(OWN, KAFKA_DELETE_TOPIC_ENABLE="true").warnings
+    assert "harmless" in warning
+
+
+def test_kafkas_variable_wins_over_bitnamis_and_both_values_are_named_unless_secret(start):
+    twins = {"KAFKA_CFG_LOG_RETENTION_HOURS": "1", "KAFKA_CFG_LISTENERS": SERVICE["KAFKA_LISTENERS"]}
+    loaded = start(OWN, **SERVICE | twins, KAFKA_SSL_KEY_PASSWORD="hunter2", KAFKA_CFG_SSL_KEY_PASSWORD="hunter3")
+    assert loaded.config.topics.configs == {"retention.ms": "7200000"} and list_listeners(loaded) == [OUTSIDE, INSIDE]
+    [warning] = loaded.warnings
+    assert "KAFKA_LOG_RETENTION_HOURS=2 and KAFKA_CFG_LOG_RETENTION_HOURS=1 differ, and the first wins" in warning
+
+
+def test_a_new_directory_is_in_the_volume_of_the_variable_that_wins(start, tmp_path):
+    first, second = (str(tmp_path / name) for name in ("first", "second"))
+    for directory in (first, second):
+        os.mkdir(directory)
+    for mounts, used in (([first, second], first), ([second], second)):
+        loaded = start(OWN, mounts=mounts, KAFKA_LOG_DIRS=first, KAFKA_CFG_LOG_DIRS=second)
+        assert loaded.config.node.data_dir == f"{used}/logeion"
+
+
+def test_a_directory_with_an_empty_mark_keeps_the_rules_of_its_release(start, volume, monkeypatch):
+    limits = {"KAFKA_TRANSACTION_MAX_TIMEOUT_MS": "5", "KAFKA_MAX_MESSAGE_BYTES": "5000"}
+    for name, text in (SERVICE | AUTHORIZER | limits | {"KAFKA_CFG_LOG_RETENTION_HOURS": "9"}).items():
+        monkeypatch.setenv(name, text)
+    new = start(OWN)
+    (volume / identity.NAME).write_text(OURS)
+    (volume / container.MARK).touch()
+    mark_directory_for_kafka_vars(volume, start(OWN).kafka_rules)
+    old = start(OWN)
+    assert old.config.topics.configs == {"retention.ms": "32400000"} and list_listeners(old) == [DEFAULT]
+    assert (old.config.acls, old.config.transactions) == (Config().acls, Config().transactions)
+    assert all(words in str(old.warnings) for words in ("write 2 into", "the second wins", *limits))
+    assert "admits everybody" in str(list(security_warnings(old.config)))
+    (volume / container.MARK).unlink()
+    mark_directory_for_kafka_vars(volume, new.kafka_rules)
+    assert (volume / container.MARK).read_text() == "2\n" and start(OWN) == new
+    assert not container.list_security_warnings(new.config)
