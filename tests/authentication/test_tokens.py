@@ -176,6 +176,28 @@ async def test_old_keys_are_replaced_but_kept_while_the_provider_fails(provider:
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_a_new_key_that_cannot_be_fetched_is_no_refusal(
+    provider: Any, monkeypatch: pytest.MonkeyPatch, hangs: bool
+) -> None:
+    monkeypatch.setattr(tokens, "FETCH_AGAIN_S", 0.0)
+    checker, second, released = Tokens(provider.settings), Signer("second"), threading.Event()
+    assert await accepts(checker, SIGNER)
+    with monkeypatch.context() as patch:
+        provider.jwks = b""
+        if hangs:
+            patch.setattr(tokens, "FETCH_S", 0.05)
+            patch.setattr(tokens.FetchedKeys, "_download_jwks", lambda _: released.wait(60) and second.jwks)
+        with pytest.raises(ConnectionError):
+            await accepts(checker, second)
+        assert await accepts(checker, SIGNER)
+        assert not await accepts(checker, Signer(SIGNER.jwk["kid"]))
+        provider.jwks = second.jwks
+        released.set()
+    assert await accepts(checker, second)
+
+
+@pytest.mark.asyncio
 async def test_a_provider_of_another_authority_is_not_believed(provider: Any, files: Secrets) -> None:
     with pytest.raises(ConnectionError):
         await accepts(Tokens(replace(provider.settings, jwks_ca_file=f"{files.folder}/other-ca.pem")), SIGNER)

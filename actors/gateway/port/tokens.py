@@ -79,7 +79,7 @@ class Tokens:
         )
 
     async def validate_token(self, token: str, thread: Executor) -> Bearer:
-        """Raises ``SaslAuthenticationFailedError``, and ``ConnectionError`` while no keys could be fetched yet."""
+        """Raises ``SaslAuthenticationFailedError``, and ``ConnectionError`` while an unknown key cannot be fetched."""
         loop = asyncio.get_running_loop()
         wanted = await loop.run_in_executor(thread, unverified_key_id, token)
         keys = (
@@ -186,9 +186,10 @@ class FetchedKeys:
                 self._fetching = asyncio.get_running_loop().run_in_executor(self._thread, self._refresh_keys)
             if lacks or not self._failed:
                 await asyncio.wait([self._fetching], timeout=FETCH_S)
-        if not self._keys:
+        is_current = not self._failed and self._fetching is not None and self._fetching.done()
+        if not is_current and not _keys_with_id(self._keys, wanted):
             # Clients try again after a closed connection, but give up after a refusal.
-            raise ConnectionError("the keys of sasl.jwks_url are not there yet")
+            raise ConnectionError("the token's key is unknown, and sasl.jwks_url has not given the current keys")
         return self._keys
 
     def _refresh_keys(self) -> None:
