@@ -21,9 +21,11 @@ import pytest
 import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client import instance
+from logeion.client.admin.admin import Admin
 from logeion.client.consumer.life import State
 from logeion.client.partitioner import partition_by_crc32
 from logeion.client.producer.transaction_requests import TransactionRequests
+from logeion.errors import InvalidConfigError, PolicyViolationError
 from logeion.streams.cluster import runtime
 from logeion.streams.cluster.runtime import COMMIT_STEPS, Runtime
 from logeion.streams.task.checkpoint import CHECKPOINT_KEY, Checkpoint
@@ -713,3 +715,23 @@ def test_the_examples_of_the_page_run(scene: Scene, monkeypatch: pytest.MonkeyPa
         for example in re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/use" / page).read_text(), re.M | re.S):
             exec(compile(example, page, "exec", dont_inherit=True), names)
     assert names["counts"].records == 1
+
+
+@pytest.mark.parametrize("refusal", [PolicyViolationError, InvalidConfigError])
+def test_a_processor_starts_where_the_settings_of_segments_are_refused(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, refusal: type[Exception]
+) -> None:
+    counter, unchecked = scene.counter(), Admin.create_topic
+
+    async def create_topic(self: Admin, name: str, **options: Any) -> Any:
+        if "segment.ms" in options["configs"]:
+            raise refusal("segment.ms cannot be set")
+        return await unchecked(self, name, **options)
+
+    scene.send(counter.source, KEYS)
+    monkeypatch.setattr(Admin, "create_topic", create_topic)
+    scene.run(counter.processor)
+    counted(scene, counter, 1)
+    for name in counter.processor.changelogs:
+        own = {row.name: row.value for row in scene.admin.topic_configs(name) if row.source == "topic"}
+        assert own == {"cleanup.policy": "compact"}

@@ -12,8 +12,10 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
 from logeion.wire.copies import SOURCE_ID
 from logeion.wire.errors import (
+    InvalidConfigError,
     InvalidPartitionsError,
     LogeionError,
+    PolicyViolationError,
     TopicAlreadyExistsError,
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
@@ -24,9 +26,10 @@ from ..processor import Processor
 from ..state.rows import NEVER
 from ..task.changelogs import format_state_reset_hint
 from ..task.table_gaps import TOMBSTONES_KEPT_MS
+from .copies import log
 
-# Only closed segments are compacted, and a start without a file reads all the rest.
-CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(32 * 1024 * 1024), "segment.ms": "3600000"}
+# Only closed segments are compacted, and a start without a file reads all the rest. Confluent Cloud allows no less.
+CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(50 * 1024 * 1024), "segment.ms": "3600000"}
 # The tasks delete what they have processed. Retention would delete the rest while the processor is stopped.
 EXCHANGE_CONFIGS = CHANGELOG_CONFIGS | {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 # How long a new topic may take to become known, and how often the topics are looked at.
@@ -75,12 +78,7 @@ async def prepare_topics(cluster: Cluster, processor: Processor) -> dict[str, To
         if is_missing(name):
             replicas = min(len(partition.replicas) for partition in first)
             with contextlib.suppress(TopicAlreadyExistsError):
-                await cluster.retrying(
-                    lambda: Admin(cluster).create_topic(
-                        name, partitions=len(first), replication_factor=replicas, configs=configs
-                    ),
-                    what=f"the creation of {name!r}",
-                )
+                await _create_topic(cluster, name, len(first), replicas, configs)
         elif name != processor.exchange and (
             policy := await _fetch_topic_config(cluster, name, "cleanup.policy")
         ) not in (
@@ -103,6 +101,23 @@ async def prepare_topics(cluster: Cluster, processor: Processor) -> dict[str, To
     if processor.routes:
         await ensure_changelog(processor.exchange, EXCHANGE_CONFIGS)
     return topics
+
+
+async def _create_topic(cluster: Cluster, name: str, partitions: int, replicas: int, configs: dict[str, str]) -> None:
+    async def create(configs: dict[str, str]) -> None:
+        await cluster.retrying(
+            lambda: Admin(cluster).create_topic(
+                name, partitions=partitions, replication_factor=replicas, configs=configs
+            ),
+            what=f"the creation of {name!r}",
+        )
+
+    try:
+        await create(configs)
+    except (PolicyViolationError, InvalidConfigError) as error:
+        # Small segments only make a restore faster. The other settings keep the state.
+        await create({key: value for key, value in configs.items() if not key.startswith("segment.")})
+        log.warning("%s has the broker's size and age of segments, so a restore may take longer: %s", name, error)
 
 
 async def _grow_topic(cluster: Cluster, topic: str, partitions: int) -> TopicInfo:
