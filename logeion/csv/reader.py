@@ -264,6 +264,9 @@ class Reader:
             return None
         if record.error:
             raise self._make_split_error(record.error)
+        if record.lines > 1 and record.looks_like_several_rows(layout.separator, layout.widths):
+            what = "read as one row, although its lines look like rows, which --no-quotes reads one by one"
+            self._add_row_note(what, record)
         if self._number == layout.header:
             self._header = record
             return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Literal, NamedTuple
 
@@ -32,6 +32,11 @@ class Record(NamedTuple):
     def quoted_columns(self) -> set[int]:
         """The columns whose cells are in quotes."""
         return set(_find_quoted_columns(self.text, self.raw))
+
+    def looks_like_several_rows(self, separator: str, widths: Collection[int]) -> bool:
+        """Whether most of its lines would be whole rows, if quotes were ordinary characters."""
+        counts = [line.count(separator) + 1 for line in re.findall(r"[^\r\n]+", self.text)]
+        return sum(count > 1 and count in widths for count in counts) >= max(2, 0.8 * len(counts))
 
 
 class _UnfinishedError(Exception):

@@ -21,6 +21,7 @@ _LABEL = re.compile(r"\*+|((grand |sub-?)?totals?|sum|(gesamt|zwischen|end)?summ
 _WORD = r"(?:(?:grand |sub-?)?total[es]?|sum|gesamt\w{0,9}|(?:zwischen|end|teil)?(?:summe|ergebnis))"
 _IN_LABEL = re.compile(rf"^(?:\*+|{_WORD}\b:?)|\b{_WORD}:?$", re.IGNORECASE)
 _STEMS = ("total", "sum", "gesamt", "ergebnis", "*")
+_DASHES = "-\u2013\u2014"
 _DAY = re.compile(r"\d+([-./])\d\d?\1\d+")
 _NO_DIGIT = {mark: re.compile(rf"[^0-9{mark}]") for mark in ".,"}
 
@@ -92,8 +93,25 @@ class Totals:
 
     def classify_row(self, cells: list[str]) -> tuple[Verdict, str] | None:
         """The verdict and the label. None if nothing points to a total."""
-        if (row := self._parse_labelled_row(cells)) is None:
-            return None
+        # Dashes stand for empty cells in a total, but data has them too. So the sums decide.
+        blanked = [cell if cell.strip(_DASHES) else "" for cell in cells]
+        if blanked != cells and (row := self._parse_labelled_row(blanked)) and self._has_sums(row):
+            found = self._classify_labelled_row(row)
+            if found and found[0] is Verdict.TOTAL:
+                return found
+        row = self._parse_labelled_row(cells)
+        return None if row is None else self._classify_labelled_row(row)
+
+    def _has_sums(self, row: _LabelledRow) -> bool:
+        """Whether figures of the row equal the sums above, hardly by chance."""
+        matches = self._find_matching_sums(row.figures, 0.02 if self._expected else 1e-9)
+        if any(rows > 1 and abs(value) >= _TELLING for rows, value in matches):
+            return True
+        has_text = any(cell and at not in row.figures for at, cell in row.others.items())
+        enough = self._expected or len(matches) == len(row.figures)
+        return enough and not has_text and any(value for _, value in matches)
+
+    def _classify_labelled_row(self, row: _LabelledRow) -> tuple[Verdict, str] | None:
         all_figures = len(row.figures) == len(row.others)
         if row.label_is_first and row.label_is_bare and (all_figures or not all(row.others.values())):
             return self._classify_by_label(row), row.label
