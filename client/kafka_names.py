@@ -37,7 +37,12 @@ FROM_JKS = (
     "only PEM and PKCS12 are read; "
     "`keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12` converts a Java store"
 )
-_OPTION = re.compile(r"""\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""", re.DOTALL)
+# A comment, which matches with an empty name, or an option. A # begins a comment only after the entry.
+_OPTION = re.compile(
+    r"(?://|;\s*#)[^\n]*|/\*.*?(?:\*/|\Z)"
+    r"""|\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""",
+    re.DOTALL,
+)
 
 
 def translate_settings(config: Mapping[str, Any]) -> dict[str, Any]:
@@ -100,5 +105,5 @@ def _parse_jaas_config(text: str) -> dict[str, str]:
     return {
         f"sasl.plain.{name}" if name in ("username", "password") else f"{JAAS}.{name}": value
         for name, value in options.items()
-        if name not in ("serviceName", "debug") and (name, value) != ("tokenauth", "false")
+        if name not in ("", "serviceName", "debug") and (name, value) != ("tokenauth", "false")
     }

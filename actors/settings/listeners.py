@@ -109,7 +109,7 @@ class SaslSection(Section, frozen=True, kw_only=True):
     """The SASL mechanisms that clients may use."""
     users_file: str = ""
     """A file of ``NAME=PASSWORD`` lines, read again when it changes. It holds a cluster's first administrator. A line
-    that begins with ``#`` is a comment."""
+    that begins with ``#`` is a comment. Quotes, and a comment after a password, are part of it, and get a warning."""
     max_reauth_ms: Milliseconds = 0
     """Clients must authenticate again after this time (Kafka's ``connections.max.reauth.ms``). 0: only the expiry of a
     token ends a session."""

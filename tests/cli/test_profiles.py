@@ -52,6 +52,22 @@ def test_any_quoted_password_of_a_jaas_entry_is_read(password):
     assert found == {"sasl.plain.username": "ada", "sasl.plain.password": password}
 
 
+@pytest.mark.parametrize(
+    ("options", "password"),
+    [
+        ('password="new"; // password="old"', "new"),
+        ('password="new"; # password="old"', "new"),
+        ('password="new" /* password="old"\n tokenauth=true */;', "new"),
+        ('// it\'s not password="old"\n password="new";', "new"),
+        ('password="a//b/*c;#d";', "a//b/*c;#d"),
+        ("password=a//b;", "a//b"),
+    ],
+)
+def test_a_comment_in_a_jaas_entry_is_left_out(options, password):
+    found = translate_settings({"sasl.jaas.config": f"a.Module required {options}"})
+    assert found == {"sasl.plain.password": password}
+
+
 def test_a_typed_address_beats_the_profile_and_the_profile_beats_the_environment(capsys, monkeypatch):
     monkeypatch.setenv("LOGEION_BOOTSTRAP", "127.0.0.1:1")
     run("profile", "set", "prod", "bootstrap.servers=127.0.0.2:1", capsys=capsys)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hmac
+import logging
+import re
 import secrets
 from collections.abc import Callable
 from functools import partial
@@ -17,6 +19,9 @@ from ...settings.container import is_mounted_secret
 if TYPE_CHECKING:
     from ...metadata.image import MetadataImage
 
+log: logging.Logger = logging.getLogger(__name__)
+
+_QUOTES_OR_COMMENT = re.compile(r"""^(["']).*\1$|["'\s](#|//|; )""")
 # The command imports this module before it forks, so all Gateways of a node have one key. Otherwise a salt that differs
 # between two connections would show that its user is unknown.
 _SALT_KEY = secrets.token_bytes(32)
@@ -95,5 +100,12 @@ def parse_users(data: bytes, name: str) -> dict[str, str]:
             continue
         if not user or not password or user in users:
             raise ConfigError(f"sasl.users_file {name}: line {number} must be NAME=PASSWORD, with a name of its own")
+        if _QUOTES_OR_COMMENT.search(password):
+            log.warning(
+                "sasl.users_file %s: line %d seems to have quotes or a comment, which are part of the password: "
+                "remove them if they are not meant so",
+                name,
+                number,
+            )
         users[user] = password
     return users
