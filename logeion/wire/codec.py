@@ -112,7 +112,12 @@ def parse_header(frame: Bytes, start: int = 0) -> RequestHeader:
             at += size
             if at > end:
                 raise TruncatedError(f"client id of {size} bytes in a frame of {end - start}")
-            client_id = (frame[at - size : at] if isinstance(frame, bytes) else bytes(frame[at - size : at])).decode()
+            name = frame[at - size : at] if isinstance(frame, bytes) else bytes(frame[at - size : at])
+            try:
+                client_id = name.decode()
+            except UnicodeDecodeError:
+                # U+FFFD has three bytes. With it, the id might not fit into a response.
+                client_id = name.decode("utf-8", "replace").replace("\ufffd", "?")
         if flexible:
             count = frame[at]
             at += 1
@@ -121,8 +126,6 @@ def parse_header(frame: Bytes, start: int = 0) -> RequestHeader:
         return RequestHeader(key, version, correlation_id, client_id, at - start)
     except IndexError as cause:
         raise TruncatedError(f"request header cut short in a frame of {end - start} bytes") from cause
-    except UnicodeDecodeError as cause:
-        raise MalformedError("client id is not UTF-8") from cause
 
 
 def decode_request(header: RequestHeader, frame: Bytes) -> Struct:

@@ -273,8 +273,10 @@ def test_what_is_not_in_the_table_is_refused() -> None:
         codec.parse_header(b"\0\0")
     with pytest.raises(errors.TruncatedError, match="client id"):
         codec.parse_header(bytes.fromhex("0001 0004 00000007 0100 61"))
-    with pytest.raises(errors.MalformedError, match="UTF-8"):
-        codec.parse_header(bytes.fromhex("0001 0004 00000007 0001 ff"))
+
+
+def test_a_client_id_that_is_not_utf8_is_accepted_and_does_not_grow() -> None:
+    assert codec.parse_header(bytes.fromhex("0001 0004 00000007 0003 5a6feb")).client_id == "Zo?"
 
 
 def test_the_advertised_table_is_the_agreed_one() -> None:
