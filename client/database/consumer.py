@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import shlex
 import threading
 import time
 from collections.abc import Callable, Generator, Sequence
@@ -268,8 +269,8 @@ class Member:
             raise StoredOffsetError(
                 f"group {self._group!r} has read {tp.topic}[{tp.partition}] up to offset {committed}, but the database "
                 "has no offset for it: the database is new or restored, or another kind of consumer has used the group",
-                f"to apply the topic from its beginning, run `logeion group delete {self._group}`; to go on, insert a "
-                f"row for each partition into logeion_offsets, with topic_id '{topic_id}'",
+                f"to apply the topic from its beginning, run `logeion group delete {shlex.quote(self._group)}`; to go "
+                f"on, insert a row for each partition into logeion_offsets, with topic_id '{topic_id}'",
             )
         start = self.consumer.position(tp)
         with sql.transaction():

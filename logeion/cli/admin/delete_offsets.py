@@ -65,7 +65,7 @@ async def _fetch_committed_offsets(cluster: Cluster, name: str, topics: tuple[st
     if found := {where: committed[where] for where in await resolve_partitions(cluster, topics) if where in committed}:
         return found
     await describe_group(cluster, name)  # the group itself may be missing
-    hint = f"`{format_cli_command(f'group describe {name}')}` shows its topics"
+    hint = f"`{format_cli_command('group describe', name)}` shows its topics"
     raise CliError(f"group {name!r} has no committed offset in {', '.join(topics)}", hint, NOT_FOUND)
 
 
@@ -76,5 +76,5 @@ async def _delete_offsets(cluster: Cluster, name: str, partitions: list[TopicPar
     try:
         await Groups(cluster).delete_group_offsets(name, partitions)
     except GroupSubscribedToTopicError as error:
-        hint = f"stop the consumers of that topic first; `{format_cli_command(f'group members {name}')}` shows them"
+        hint = f"stop the consumers of that topic first; `{format_cli_command('group members', name)}` shows them"
         raise CliError(str(error), hint) from error

@@ -304,7 +304,7 @@ def reset(
             if info is not None and info.members:
                 raise CliError(
                     f"group {name!r} has {len(info.members)} members, whose commits would overwrite the new positions",
-                    f"stop the group's consumers first; `{format_cli_command(f'group members {name}')}` shows them",
+                    f"stop the group's consumers first; `{format_cli_command('group members', name)}` shows them",
                 )
             await groups.commit_group_offsets(name, {where: new for where, _, new in moved})
         return [(where.topic, where.partition, before, new) for where, before, new in moved]

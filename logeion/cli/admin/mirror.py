@@ -99,7 +99,7 @@ def create(
     async def plan_and_create_mirror(cluster: Cluster) -> Plan:
         if any(other.definition.name == name for other in await Admin(cluster).mirrors()):
             raise CliError(
-                f"the mirror {name} exists already", f"`{format_cli_command(f'mirror describe {name}')}` shows it"
+                f"the mirror {name} exists already", f"`{format_cli_command('mirror describe', name)}` shows it"
             )
         plan = await _build_mirror_plan(wanted, secrets, cluster)
         if not dry_run and not plan.obstacles:

@@ -225,7 +225,7 @@ def reset(
         if exists and (workers := (await _require_queue(admin, name)).members):
             raise CliError(
                 f"queue {name!r} has {format_count(len(workers), 'worker')}",
-                f"stop the workers first; `{format_cli_command(f'queue describe {name}')}` shows them",
+                f"stop the workers first; `{format_cli_command('queue describe', name)}` shows them",
             )
         backlog = await admin.queue_backlog(name) if exists else {}
         wanted = await resolve_partitions(cluster, topics) if topics else list(backlog)
@@ -382,8 +382,8 @@ def redrive(
     elif yes and result.sent:
         print_out(f"sent {format_count(sum(result.sent.values()), 'job')}")
     if result.empty:
+        copying = format_cli_command("queue config", name, "--set", "errors.deadletterqueue.copy.record.enable=true")
         raise CliError(
             f"{format_count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
-            f"`{format_cli_command(f'queue config {name} --set errors.deadletterqueue.copy.record.enable=true')}` "
-            "keeps copies",
+            f"`{copying}` keeps copies",
         )

@@ -62,7 +62,7 @@ async def existing_topic_names(cluster: Cluster, topics: list[SavedTopic]) -> se
     for name in sorted(names):
         settings = {config.name: config.value for config in await admin.topic_configs(name)}
         if settings.get(MARK) == RESTORE or all(FILLING.get(key, value) == value for key, value in settings.items()):
-            raise CliError(f"an earlier restore has left {name} unfinished", format_cli_command(f"topic delete {name}"))
+            raise CliError(f"an earlier restore has left {name} unfinished", format_cli_command("topic delete", name))
     return names
 
 
@@ -138,7 +138,7 @@ class Restore:
         for user in await shared.restore_users_quotas_acls(self._admin, self._shared, passwords):
             print_err(
                 f"warning: the user {user} is not restored for lack of a password: "
-                f"`{format_cli_command(f'user create {user}')}`"
+                f"`{format_cli_command('user create', user)}`"
             )
 
     async def _resolve_topic_settings(self, topic: SavedTopic) -> tuple[dict[str, str], dict[str, str]]:
@@ -193,7 +193,7 @@ class Restore:
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
         except BaseException:
             print_err(
-                f"{name} is unfinished: run `{format_cli_command(f'topic delete {name}')}`, "
+                f"{name} is unfinished: run `{format_cli_command('topic delete', name)}`, "
                 "and restore again with --skip existing"
             )
             raise

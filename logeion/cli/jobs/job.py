@@ -199,7 +199,7 @@ def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> No
         if any(runner.state == "paused" for runner in runners):
             raise CliError(
                 f"the program {name} is paused",
-                f"`{format_cli_command(f'program resume {name}')}` starts its instances",
+                f"`{format_cli_command('program resume', name)}` starts its instances",
             )
         if not (chosen := [runner for runner in _require_runners(name, runners) if host in (None, runner.host)]):
             hint = f"its hosts are {', '.join(runner.host for runner in runners)}"

@@ -16,6 +16,8 @@ from click.core import ParameterSource
 from logeion.cli.kit import profiles
 from logeion.cli.kit.hints import format_cli_command, hint_for_error, hint_for_no_connection
 from logeion.cli.kit.terminal import (
+    LINE_ENDS,
+    escape_control_chars,
     escape_to_single_line,
     exit_discarding_stdout,
     print_err,
@@ -52,9 +54,14 @@ class CliError(click.ClickException):
 
     def show(self, file: Any = None) -> None:
         """Writes both lines to stderr."""
-        print_err(f"error: {' '.join(self.message.split())}")
+        print_err(f"error: {_join_lines(self.message)}")
         if self.hint:
-            print_err(f"try: {' '.join(self.hint.split())}")
+            print_err(f"try: {_join_lines(self.hint)}")
+
+
+def _join_lines(text: str) -> str:
+    """Spaces within a line stay, because they may be part of a name."""
+    return " ".join(filter(None, map(str.strip, text.splitlines())))
 
 
 @contextlib.contextmanager
@@ -356,7 +363,8 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Non
         if stdout_is_terminal():
             _print_rich_table(columns, [[escape_to_single_line(cell) for cell in row] for row in texts])
             return
-        lines = [[column.upper() for column in columns], *texts]
+        escaped = ([escape_control_chars(cell, LINE_ENDS) for cell in row] for row in texts)
+        lines = [[column.upper() for column in columns], *escaped]
         widths = [max(len(line[number]) for line in lines) for number in range(len(columns))]
         for line in lines:
             click.echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
@@ -372,7 +380,7 @@ def _print_rich_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> 
         table.add_column(column.upper(), justify="right" if numeric else "left", overflow="fold")
     for row in rows:
         table.add_row(*row)
-    Console(no_color="NO_COLOR" in os.environ or None, highlight=False, markup=False).print(table)
+    Console(no_color="NO_COLOR" in os.environ or None, highlight=False, markup=False, emoji=False).print(table)
 
 
 def format_count(number: int, noun: str) -> str:

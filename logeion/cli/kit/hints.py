@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
-
 import click
 from click.core import ParameterSource
 
@@ -48,9 +46,15 @@ def hint_for_error(name: str, otherwise: str) -> str:
     return found if isinstance(found, str) else f"`{format_cli_command(found[0])}` {found[1]}"
 
 
-def format_cli_command(command: str) -> str:
-    """``logeion COMMAND`` for the same brokers: with -b and --profile if the user gave them."""
-    return shlex.join(["logeion", *command.split(), *given_connection_flags()])
+def format_cli_command(command: str, name: str | None = None, *options: str) -> str:
+    """``logeion COMMAND NAME OPTIONS`` for the same brokers: with -b and --profile if the user gave them.
+
+    ``command`` is split at its spaces, so a name of the user's goes into ``name``.
+    """
+    from logeion.progress.findings import build_command_args, format_command
+
+    words = command.split() if name is None else build_command_args(command, name, *options)
+    return format_command(words, given_connection_flags())
 
 
 def given_connection_flags() -> list[str]:

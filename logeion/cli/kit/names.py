@@ -112,7 +112,7 @@ async def group_not_found_error(cluster: Cluster, name: str) -> CliError:
     except LogeionError:
         kinds = {}
     if kinds.get(name) == "share":
-        return CliError(f"{name!r} is a queue", f"`{format_cli_command(f'queue describe {name}')}` shows it", NOT_FOUND)
+        return CliError(f"{name!r} is a queue", f"`{format_cli_command('queue describe', name)}` shows it", NOT_FOUND)
     near = closest_name(name, kinds)
     meant = f"; did you mean {near!r}?" if near else ""
     return CliError(
@@ -144,7 +144,7 @@ async def auto_create_topic(cluster: Cluster, name: str) -> None:
         pass
     if await _fetch_auto_create_setting(cluster) == "false":
         missing = await topic_not_found_error(cluster, name)
-        raise CliError(missing.message, f"`{format_cli_command(f'topic create {name}')}` creates the topic", NOT_FOUND)
+        raise CliError(missing.message, f"`{format_cli_command('topic create', name)}` creates the topic", NOT_FOUND)
     near = await find_similar_topic(cluster, name, MISTYPED)
     info = await cluster.retrying(lambda: cluster.topic(name, auto_create=True, fresh=True), what=f"topic {name!r}")
     meant = f"; did you mean {near!r}?" if near else ""

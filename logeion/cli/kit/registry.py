@@ -93,10 +93,13 @@ def run_with_registry(bootstrap: str, timeout_s: float, work: Callable[[Registry
     return run_with_cluster_client(bootstrap, timeout_s, call_with_registry, connect=not configured_registry_url())
 
 
-def format_registry_command(command: str) -> str:
+def format_registry_command(command: str, name: str | None = None, *options: str) -> str:
     """``format_cli_command``, for the same registry. A URL with a password is not repeated."""
     url, typed = click.get_current_context().meta.get(_URL, ("", False))
-    return format_cli_command(f"{command} --registry {'URL' if '@' in url else url}" if typed else command)
+    flags = ["--registry", "URL" if "@" in url else url] if typed else []
+    if name is None:
+        return format_cli_command(" ".join([command, *flags]))
+    return format_cli_command(command, name, *options, *flags)
 
 
 async def suggest_similar_subject(registry: Registry, subject: str) -> str:
@@ -133,6 +136,6 @@ async def require_schema_version(
         if error.code == NO_SUBJECT:
             raise await subject_not_found_error(registry, subject) from None
         if error.code == NO_VERSION:
-            hint = f"`{format_registry_command(f'schema show {subject}')}` names the versions"
+            hint = f"`{format_registry_command('schema show', subject)}` names the versions"
             raise CliError(f"subject {subject!r} has no version {version}", hint, NOT_FOUND) from None
         raise

@@ -16,6 +16,7 @@ import click
 _ACTING = "\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028\u2029\u202a-\u202e\u2066-\u2069"
 ACTING = re.compile(f"[{_ACTING}]")
 ACTING_IN_LINE = re.compile(f"[{_ACTING}\t\n]")
+LINE_ENDS = re.compile("[\r\n]")
 
 
 def stdout_is_terminal() -> bool:

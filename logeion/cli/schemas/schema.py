@@ -445,7 +445,7 @@ def delete(
             if error.code not in _DELETED_SOFTLY:
                 raise
             if not permanent:
-                hint = f"`{format_registry_command(f'schema delete {subject} --permanent')}` also drops the schemas"
+                hint = f"`{format_registry_command('schema delete', subject, '--permanent')}` also drops the schemas"
                 raise CliError(f"{what} is deleted already", "" if version else hint, NOT_FOUND) from None
         return await registry.request_with_retries("DELETE", f"{path}?permanent=true", object) if permanent else deleted
 

@@ -123,7 +123,7 @@ class Restore:
             if any(present.get(key) != settings[key] for key in (MARK, SOURCE_ID)):
                 if present.get(MARK) == RESTORE:
                     cause = f"{name} is an unfinished restore of other records, or with another {TIERED}"
-                    raise CliError(cause, format_cli_command(f"topic delete {name}")) from error
+                    raise CliError(cause, format_cli_command("topic delete", name)) from error
                 hint = f"restore it as {source.topic}=NEW_NAME; deleting a tiered topic also deletes its objects"
                 raise CliError(f"the topic {name} exists, and a restore overwrites nothing", hint) from error
             print_err(f"resuming the restore of {name}")
