@@ -24,7 +24,7 @@ KILLS ?= 500
 LIMITS ?= bench.limits bench.large_requests bench.large_work bench.neighbours bench.validation bench.registry bench.jobs \
 	bench.queues bench.streams bench.export bench.console bench.many_replicas bench.saturated bench.overload \
 	bench.old_logs bench.group_memory bench.idle_groups bench.queue_memory bench.micro.groups bench.micro.plugin \
-	bench.node_kills
+	bench.node_kills bench.idle_group_tools
 MARKS ?= not release
 # The tests of compiled modules, and those whose nodes meet foreign clients and faults.
 COMPILED_TESTS := $(addprefix tests/,access actors authentication cluster interop log steering testing wire)

@@ -520,12 +520,11 @@ class ClassicGroup:
         lapsed = [
             member for member in self.members.values() if not member.has_parked_request and member.expires <= now.mono
         ]
-        if gone:
-            self._record_abandoned_cause(step)
         for member in lapsed:
             self._record_rebalance_cause("expired", member, step)
             self._remove_member(member, step)
-        if gone or lapsed:
+        # An unused member id causes no rebalance, but a join phase may have waited for it.
+        if lapsed or (gone and self.state is State.PREPARING):
             self._rebalance_after_removal(now, step)
         if self.state is State.PREPARING and self._join_deadline <= now.mono:
             self._on_join_timeout(now, step)

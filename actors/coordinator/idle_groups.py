@@ -16,16 +16,16 @@ import msgspec
 from logeion.log.steps import Steps
 from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
 
+from ..messages import GroupDescribed
 from ..settings.sections import GroupsSection
 from .classic import ClassicGroup
 from .consumer import ConsumerGroup
 from .kafka_schemas import plain_commit_time
-from .machine import GroupMachine
+from .machine import IDLE_MS, GroupMachine
 from .share import SHARE
 from .stored import Stored, assemble_group_records, is_msgpack
 from .tenure import EPOCH_AFTER_ONE_RUN
 
-IDLE_MS = 7 * 24 * 3600 * 1000
 IDLE_MAX = 50_000
 # A monthly job returns within this time.
 MONTH_MS = 40 * 24 * 3600 * 1000
@@ -35,6 +35,8 @@ OFFSETS_PER_COUNT = 10
 WARNING_SHARE = 0.8
 # The most groups without members in metrics and in the console's list: idle ones of a partition, others of all.
 LISTED_IDLE, LISTED_RECENT = 100, 20_000
+# The most offsets of those others.
+LISTED_OFFSETS = 200_000
 
 # How often a group has run. A group that commits without members does not show that.
 ONCE, UNKNOWN, REPEATEDLY = range(3)
@@ -52,6 +54,9 @@ class Traits(msgspec.Struct, frozen=True, gc=False):
     runs: int
     offsets: int
     topic_ids: frozenset[str]
+    # The group epoch and the assignment epoch of its description. None if the group has members, or is a queue.
+    epochs: tuple[int, int] | None
+    assignor: str
 
 
 _shared_traits = lru_cache(maxsize=1024)(Traits)
@@ -75,6 +80,22 @@ class Summary(msgspec.Struct, frozen=True, gc=False):
         """Whether the group has not been used for over seven days."""
         return not self.in_use and now_ms - self.used_ms > IDLE_MS
 
+    def describe(self, group: str) -> GroupDescribed | None:
+        """What the group's machine would answer. None if only the machine can tell."""
+        traits = self.traits
+        if traits.epochs is None or traits.state == "Dead":
+            return None
+        return GroupDescribed(
+            group=group,
+            group_type=traits.group_type,
+            state=traits.state,
+            protocol_type=traits.protocol_type,
+            protocol=traits.assignor,
+            assignor=traits.assignor,
+            group_epoch=traits.epochs[0],
+            assignment_epoch=traits.epochs[1],
+        )
+
 
 def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: Collection[Stored]) -> Summary:
     """The summary of these records. ``machine`` is a new one, and gets only the records that must be decoded."""
@@ -93,6 +114,7 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
         runs, left_ms = ONCE if epoch <= EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
         if runs == ONCE and machine.has_no_members and max(times, default=0) > left_ms:
             runs = UNKNOWN  # it has committed after its only run with members
+    empty = machine.describe() if machine.has_no_members and entry.group_type != SHARE else None
     traits = _shared_traits(
         group_type=entry.group_type,
         state="Empty" if group is None and (times or others) else entry.state,
@@ -103,6 +125,8 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
         runs=runs,
         offsets=len(times),
         topic_ids=frozenset(topic_ids | machine.offsets.topic_ids),
+        epochs=None if empty is None else (empty.group_epoch, empty.assignment_epoch),
+        assignor="" if empty is None else empty.assignor,
     )
     return Summary(traits, max([left_ms, *times]), max(left_ms, min(times, default=0)))
 
@@ -127,6 +151,7 @@ class Survey:
         self.warning: str = ""
         self._limit, self._now_ms = math.ceil(max_idle_groups(settings) / partitions), now_ms
         self._recent_max = math.ceil(LISTED_RECENT / partitions)
+        self._offsets_left = math.ceil(LISTED_OFFSETS / partitions)
         self._count = 0
         # Two heaps. The group that is least likely to return comes first.
         self._idle: list[tuple[bool, int, int, str, Summary]] = []
@@ -138,8 +163,10 @@ class Survey:
             return
         if not summary.is_idle(self._now_ms):
             heapq.heappush(self._recent, (summary.used_ms, group, summary))
-            if len(self._recent) > self._recent_max:
+            self._offsets_left -= summary.traits.offsets
+            while len(self._recent) > self._recent_max or self._offsets_left < 0:
                 _, group, summary = heapq.heappop(self._recent)
+                self._offsets_left += summary.traits.offsets
                 self.unlisted[group] = summary
         elif is_receipt_group(group) or group.startswith(REDRIVE_PREFIX):
             self.unlisted[group] = summary
@@ -155,7 +182,7 @@ class Survey:
             self.warning = (
                 f"idle groups fill {self._count:,} of the {self._limit:,} places of groups.idle_max in a partition of "
                 "__consumer_offsets. Above that limit groups lose their offsets, first those that ran only once: "
-                "delete unused groups, or raise the limit"
+                "run `logeion group delete --idle`, or raise the limit"
             )
         while self._count > self._limit or len(self._idle) > LISTED_IDLE:
             _, _, _, group, summary = heapq.heappop(self._idle)

@@ -1,8 +1,7 @@
 """A group index: the newest record of each key of one offsets partition, by group. Pure.
 
-It holds the stored bytes and decodes them only for a request, with the same machine that a Coordinator runs. So ten
-thousand groups cost their bytes and no process. The index never writes: only a group's own Coordinator changes the
-group (docs/design/groups.md#the-group-index).
+It holds the stored bytes and decodes them only for a request. So ten thousand groups cost their bytes and no process.
+The index never writes: only a group's own Coordinator changes the group (docs/design/groups.md#the-group-index).
 """
 
 from __future__ import annotations
@@ -23,12 +22,15 @@ from logeion.wire.records import decode_batch_records
 from ..messages import (
     Assignee,
     FetchOffsets,
+    GroupDescribed,
     GroupEntry,
     GroupPositions,
     GroupsListed,
+    GroupsQueried,
     ListPositions,
     OffsetsFetched,
     PositionsListed,
+    QueryGroups,
 )
 from ..rules.expiry_delay import ExpiryDelay
 from ..settings.sections import GroupsSection
@@ -38,6 +40,7 @@ from .group_table import GroupTable
 from .idle_groups import ONCE, Summary, Survey, summarise_group
 from .kafka_schemas import plain_commit_group
 from .machine import GroupMachine
+from .offsets import Offsets
 from .pending import Pending
 from .records import ClassicValue, MemberKey, MemberValue, OffsetKey, OffsetValue, ShareMemberValue, ShareValue
 from .share import SHARE
@@ -48,6 +51,7 @@ from .stored import (
     GroupStore,
     Stored,
     assemble_group_records,
+    decode_offsets,
     stored_key_variants,
     validate_and_decode_key,
 )
@@ -58,6 +62,10 @@ from .watch import EMPTY_GROUPS_MAX, GroupWatch
 PAGE_RECORDS = 2_000
 # Groups in one page of a list, or in one job of a survey. A name has up to 32 KiB, and a message up to 16 MiB.
 PAGE_GROUPS = 400
+# The idle groups that one page of a list passes over.
+PAGE_OMITTED = 2_000
+# The most stored bytes of a group whose offsets share a reply with those of other groups.
+SHARED_REPLY_BYTES = 65_536
 
 
 class GroupIndex:
@@ -179,11 +187,7 @@ class GroupIndex:
 
     def read_only_machine(self, group: str) -> GroupMachine:
         """The group's machine as the log has it. It may only be read, not changed."""
-        return self._restore_group_machine(
-            group, self._committed_records(group), self._pending.records_of_group(group).values()
-        )
-
-    def _restore_group_machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
+        settled, pending = self._committed_records(group), self._pending.records_of_group(group).values()
         machine = GroupMachine(group, self.settings)
         machine.expiry_delay.until = self.expiry_delay.until
         machine.restore_from_records(assemble_group_records(settled), assemble_group_records(pending))
@@ -203,8 +207,39 @@ class GroupIndex:
             wanted = [{key: records[key] for key in keys if key in records} for records in found]
             if len(wanted[0]) == len(request.partitions):
                 found = [*wanted]
-        offsets = self._restore_group_machine(group, found[0].values(), found[1].values()).offsets
+        return self._answer_fetch(request, found[0].values(), found[1].values())
+
+    def _answer_fetch(
+        self, request: FetchOffsets, settled: Iterable[Stored], pending: Iterable[Stored] = ()
+    ) -> OffsetsFetched:
+        offsets = Offsets(request.group, self.settings)
+        offsets.committed, offsets.in_doubt = decode_offsets(settled), decode_offsets(pending)
         return offsets.answer_fetch(request, stable=request.require_stable)
+
+    def describe_group(self, group: str) -> Steps[GroupDescribed]:
+        """The group's description as the log has it."""
+        described = yield from self._describe_from_summary(group)
+        return described or (yield from self.run_group_read(group, lambda: self.read_only_machine(group).describe()))
+
+    def _describe_from_summary(self, group: str) -> Steps[GroupDescribed | None]:
+        return (yield from self._summarise_group(group)).describe(group) if group in self.groups else None
+
+    def query_groups(self, request: QueryGroups) -> Steps[GroupsQueried]:
+        """The replies that are small and quick."""
+        replies: list[GroupDescribed | OffsetsFetched | None] = []
+        for group in request.groups:
+            replies.append(
+                self._fetch_few_offsets(group) if request.offsets else (yield from self._describe_from_summary(group))
+            )
+            yield None
+        return GroupsQueried(replies=replies)
+
+    def _fetch_few_offsets(self, group: str) -> OffsetsFetched | None:
+        records = self._committed_records(group)
+        if group in self._pending or len(records) > LARGE_GROUP:
+            return None
+        is_small = sum([record.size for record in records]) <= SHARED_REPLY_BYTES
+        return self._answer_fetch(FetchOffsets(group=group), records) if is_small else None
 
     def run_group_read(self, group: str, read: Callable[[], T]) -> Steps[T]:
         """The result of ``stored_records``, which decodes this group. The index must not change during the steps."""
@@ -223,16 +258,26 @@ class GroupIndex:
         """One page of the names that follow ``after``."""
         return list(islice(self.groups.names_after(after), PAGE_GROUPS))
 
-    def list_groups_page(self, after: str | None, now_ms: int) -> Steps[GroupsListed]:
+    def list_groups_page(
+        self, after: str | None, now_ms: int, among: Iterable[str] | None = None, *, omit_idle: bool = False
+    ) -> Steps[GroupsListed]:
         """One page of the list of groups: those whose names follow ``after``."""
-        found: list[GroupEntry] = []
-        for group in self.groups.names_after(after):
-            if len(found) == PAGE_GROUPS:
-                break
+        found, read = list[GroupEntry](), 0
+        names: Iterable[str] = self.groups.names_after(after)
+        if among is not None:
+            names = sorted({name for name in among if name in self.groups and (after is None or name > after)})
+        for seen, group in enumerate(names):
+            if read == PAGE_GROUPS or seen == PAGE_OMITTED:
+                return GroupsListed(groups=found, more=True, last=after or "")
+            after = group
+            if omit_idle and (known := self._summaries.get(group)) is not None and known.is_idle(now_ms):
+                continue
+            read += 1
             summary = yield from self._summarise_group(group)
             traits = summary.traits
-            if traits.state == "Dead":
-                continue  # its deferred batches have deleted it
+            # Its deferred batches may have deleted the group.
+            if traits.state == "Dead" or (omit_idle and summary.is_idle(now_ms)):
+                continue
             entry = GroupEntry(
                 group=group,
                 group_type=traits.group_type,
@@ -241,7 +286,7 @@ class GroupIndex:
                 idle=summary.is_idle(now_ms),
             )
             found.append(entry)
-        return GroupsListed(groups=found, more=len(found) == PAGE_GROUPS)
+        return GroupsListed(groups=found)
 
     def add_to_survey(self, survey: Survey, groups: Iterable[str]) -> Steps[None]:
         """Count those of the groups that still exist, and compress those without members."""

@@ -6,6 +6,7 @@ A key begins with the type of its record, and a value with its version. Both num
 from __future__ import annotations
 
 import re
+import struct
 from typing import Annotated, NamedTuple
 
 from logeion.wire.errors import EncodeError, MalformedError
@@ -179,6 +180,8 @@ KINDS: tuple[Kind, ...] = (
 )
 # Version 3, offset and leader epoch, an empty string, the time.
 _USUAL_COMMIT = re.compile(b"\0\3.{12}\0\0.{8}", re.DOTALL)
+_USUAL_FIELDS = struct.Struct(">2xqi2xq")
+_COMMIT_KEY = OFFSET_COMMIT.number.to_bytes(2)
 _BY_NUMBER = {kind.number.to_bytes(2): kind for kind in KINDS}
 _BY_VALUE = {kind.value: kind for kind in KINDS}
 
@@ -217,6 +220,20 @@ def plain_commit_time(key: bytes, value: bytes | None) -> int | None:
     if value is None or not key.startswith(b"\0\1") or not _USUAL_COMMIT.fullmatch(value):
         return None
     return int.from_bytes(value[-8:], signed=True)
+
+
+def is_commit_key(key: bytes) -> bool:
+    """Whether this is the key of a committed offset."""
+    return key.startswith(_COMMIT_KEY)
+
+
+def decode_plain_commit(key: bytes, value: bytes | None) -> tuple[str, int, int, int, int] | None:
+    """Topic, partition, offset, leader epoch and time, if this readable record is a commit without metadata."""
+    if value is None or not key.startswith(_COMMIT_KEY) or not _USUAL_COMMIT.fullmatch(value):
+        return None
+    at = 6 + int.from_bytes(key[2:4])
+    end = at + int.from_bytes(key[at - 2 : at])
+    return key[at:end].decode(), int.from_bytes(key[end : end + 4], signed=True), *_USUAL_FIELDS.unpack(value)
 
 
 def decode_key(key: bytes) -> tuple[Kind, AnyKey]:

@@ -63,6 +63,9 @@ MANY = 2_000
 OFFSETS_CHECK_MS = 600_000
 """How often retention is looked at, as Kafka's offsets.retention.check.interval.ms."""
 
+IDLE_MS = 7 * 24 * 3600 * 1000
+"""A group is idle after this time without members and commits."""
+
 
 class GroupMachine:
     """The group's membership (none, classic, consumer or share) and its offsets."""
@@ -191,6 +194,8 @@ class GroupMachine:
             case m.DescribeGroup():
                 return self.describe()
             case m.DeleteGroup():
+                if request.only_idle and not self._is_idle(now):
+                    return m.GroupAnswered(code=errors.NonEmptyGroupError.code)
                 return m.GroupAnswered(code=self._delete_group(step))
             case m.DeleteOffsets():
                 return self._delete_offsets(request, step)
@@ -474,6 +479,13 @@ class GroupMachine:
         if request.member_id is not None and request.member_epoch >= 0 and isinstance(self.membership, ConsumerGroup):
             code = self.membership.member_epoch_error_code(request.member_id, request.member_epoch)
         return m.OffsetsFetched(code=code) if code else self.offsets.answer_fetch(request)
+
+    def _is_idle(self, now: Now) -> bool:
+        group = self.membership
+        if isinstance(group, ShareGroup) or self.offsets.in_doubt or not self.has_no_members:
+            return False
+        commits = (value.commit_time_ms for value in self.offsets.committed.values())
+        return now.wall_ms - max([0 if group is None else group.empty_since_ms, *commits]) > IDLE_MS
 
     def _delete_group(self, step: Step) -> int:
         if not self.exists:

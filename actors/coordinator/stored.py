@@ -17,7 +17,7 @@ from logeion.wire.records import Record
 
 from . import kafka_schemas as kafka
 from .kafka_records import Part, merge_kafka_records, owning_record_key, split_into_kafka_records, validate_part
-from .records import GroupRecord, Key, OffsetKey, decode, encode
+from .records import GroupRecord, Key, OffsetKey, OffsetValue, decode, encode
 
 # The record header for what Kafka's schemas have no field for.
 HEADER = "logeion"
@@ -107,6 +107,27 @@ def assemble_group_records(records: Iterable[Stored]) -> list[GroupRecord]:
             )
     joined = [GroupRecord(key, merge_kafka_records(some)) for key, some in parts.items() if key not in whole]
     return [*(record for record in joined if record.value is not None), *whole.values()]
+
+
+def decode_offsets(records: Iterable[Stored]) -> dict[tuple[str, int], OffsetValue]:
+    """The positions among the results of ``assemble_group_records``, by topic and partition. This is quicker."""
+    offsets, others = {}, []
+    for stored in records:
+        if (plain := kafka.decode_plain_commit(stored.key, stored.value)) is not None:
+            topic, partition, offset, epoch, time_ms = plain
+            offsets[topic, partition] = OffsetValue(
+                offset=offset,
+                commit_time_ms=time_ms,
+                leader_epoch=epoch,
+                topic_id=stored.extra.hex(),
+                first_partitions=stored.first_partitions,
+            )
+        elif is_msgpack(stored.key) or kafka.is_commit_key(stored.key):
+            others.append(stored)
+    for record in assemble_group_records(others) if others else ():
+        if isinstance(record.key, OffsetKey) and isinstance(record.value, OffsetValue):
+            offsets[record.key.topic, record.key.partition] = record.value
+    return offsets
 
 
 class GroupStore:

@@ -315,9 +315,10 @@ class ChangeShareTopics(Message, frozen=True, kw_only=True):
 
 
 class DeleteGroup(Message, frozen=True, kw_only=True):
-    """Gateway to Coordinator: delete an empty group and its offsets."""
+    """Gateway to Coordinator: delete an empty group and its offsets. With ``only_idle`` a group in use refuses."""
 
     group: str
+    only_idle: bool = False
 
 
 class DeleteOffsets(Message, frozen=True, kw_only=True):
@@ -335,9 +336,14 @@ class OffsetsDeleted(Message, frozen=True, kw_only=True):
 
 
 class ListGroups(Message, frozen=True, kw_only=True):
-    """Gateway to a group index or a Coordinator: list the groups that you know, behind the name ``after``."""
+    """Gateway to a group index or a Coordinator: list the groups that you know, behind the name ``after``.
+
+    A group index lists only the groups ``among`` these, and with ``omit_idle`` no idle ones.
+    """
 
     after: str | None = None
+    among: list[str] | None = None
+    omit_idle: bool = False
 
 
 class GroupEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -355,6 +361,21 @@ class GroupsListed(Message, frozen=True, kw_only=True):
 
     groups: list[GroupEntry]
     more: bool = False
+    last: str = ""
+    """With ``more``: the ``after`` of the next request."""
+
+
+class QueryGroups(Message, frozen=True, kw_only=True):
+    """Gateway to a group index: describe these groups, or with ``offsets`` send all their committed offsets."""
+
+    groups: list[str]
+    offsets: bool = False
+
+
+class GroupsQueried(Message, frozen=True, kw_only=True):
+    """A group index to Gateway: a reply for each group. None: it is large or in a transaction, so ask for it alone."""
+
+    replies: list[GroupDescribed | OffsetsFetched | None]
 
 
 # Coordinator and its offsets partition
@@ -509,6 +530,8 @@ AnyGroupMessage = (
     | OffsetsDeleted
     | ListGroups
     | GroupsListed
+    | QueryGroups
+    | GroupsQueried
     | OpenWriter
     | WriterOpened
     | ReadGroup

@@ -19,7 +19,7 @@ from logeion.client.admin import mirror_reads as reads
 from logeion.client.admin import mirror_rules as rules
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.copies import wait_for_mirror_mark
-from logeion.client.admin.groups import GroupListing
+from logeion.client.admin.groups import GroupListing, list_groups
 from logeion.client.admin.mirror_rules import TopicState, format_first_names
 from logeion.client.admin.queues import ALTER_OFFSETS, SHARE
 from logeion.client.consumer.group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets, R
@@ -33,6 +33,7 @@ from logeion.wire.fields import Struct
 from logeion.wire.mirrors import MirrorDefinition
 
 from . import queues
+from .idle_groups import IdleGroups
 from .memory import Memory
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -46,7 +47,9 @@ GROUPS_AT_ONCE, CONNECTIONS = 64, 16
 PROBLEMS_MAX = 50
 # Unchanged offsets are committed again after this time, so that they do not expire right after a promotion. One round
 # does that for at most ``RENEWALS_MAX`` groups.
-RENEW_S, RENEWALS_MAX = 3600.0, 200
+RENEW_S, RENEW_IDLE_S, RENEWALS_MAX = 3600.0, 86_400.0, 200
+# For more groups than these, a round lists all groups of this cluster.
+AMONG_MAX = 10_000
 # The most partitions that the final round names in its questions about all groups together.
 NAMED_MAX = 50_000
 # The notes about applications that would not go on. They name more than five.
@@ -118,6 +121,9 @@ class Sync:
         self._problems: list[str] = []
         self._notes: dict[str, list[str]] = {}
         self._promoted, self._memory = promoted, memory or Memory()
+        self._idle = IdleGroups()
+        # The topics that had a copy in the last round.
+        self._copies: Mapping[str, TopicState] = {}
 
     async def run(self) -> None:
         """Makes rounds until it is cancelled."""
@@ -127,6 +133,11 @@ class Sync:
             try:
                 await self.run_sync_round()
                 pause_s = min(max(ROUND_S, PAUSE_FACTOR * (loop.time() - began)), ROUND_MAX_S)
+                if self._idle.is_passing:
+                    until = loop.time() + ROUND_S
+                    while self._idle.is_passing and loop.time() < until:
+                        await self._sync_next_idle_groups()
+                    pause_s = max(0.0, until - loop.time())
             except errors.LogeionError as error:
                 self.problems = [f"topics and group offsets do not follow: {said(error)}"]
             for problem in self.problems:
@@ -301,14 +312,35 @@ class Sync:
     # Groups
 
     async def _sync_groups(self, copies: Mapping[str, TopicState], final: bool) -> None:
-        listed = {group.group: group for group in await Admin(self._source).groups()}
+        loop, idle, memory, self._copies = asyncio.get_running_loop(), self._idle, self._memory, copies
+        sizes = {name: topic.partitions for name, topic in copies.items()}
+        begins = not final and idle.is_pass_due(sizes, loop.time())
+        groups = await list_groups(self._source, omit_idle=not (final or begins))
+        listed = {group.group: group for group in groups if final or not group.idle}
+        if begins:
+            idle.begin_pass([group.group for group in groups if group.idle], sizes, loop.time())
+            memory.renewed = {each.group: memory.renewed[each.group] for each in groups if each.group in memory.renewed}
+        memory.queues = {name: known for name, known in memory.queues.items() if name in listed}
+        self.reading = {}
+        # A round reports the findings about the idle groups that differ.
+        names = [] if final else [*idle.list_some_behind(), *idle.take_next(loop.time())]
+        await self._sync_listed_groups(_as_idle_listings(names) | listed, copies, final)
+
+    async def _sync_next_idle_groups(self) -> None:
+        """Continues the pass between two rounds. Under the lock, older offsets never overwrite those of a round."""
+        async with self._one_round:
+            names = self._idle.take_next(asyncio.get_running_loop().time())
+            await self._sync_listed_groups(_as_idle_listings(names), self._copies, final=False)
+
+    async def _sync_listed_groups(
+        self, listed: Mapping[str, GroupListing], copies: Mapping[str, TopicState], final: bool
+    ) -> None:
         offsets = await self._fetch_source_offsets(
             [group for group in listed.values() if not _is_share_group(group)], copies, final
         )
         progress = await self._fetch_source_progress(
             [name for name, group in listed.items() if _is_share_group(group)], copies
         )
-        self.reading = {}
         if not offsets and not progress:
             return
         copies, stopped = await self._drop_recreated_topics(copies), set(self._stopped())
@@ -320,12 +352,21 @@ class Sync:
         ends = await (reads.fetch_all_offsets if final else reads.fetch_available_offsets)(
             self._target, partitions, reads.END
         )
-        here = {group.group: group for group in await self._admin.groups()}
+        among = [*offsets, *progress] if len(offsets) + len(progress) <= AMONG_MAX else []
+        here = {group.group: group for group in await list_groups(self._target, among=among)}
         found = await self._groups.committed_for_groups(offsets.keys() & here.keys(), deadline_s=GROUP_S)
         now = asyncio.get_running_loop().time()
-        renewed = self._memory.renewed = {group: self._memory.renewed.get(group, -math.inf) for group in offsets}
-        oldest = heapq.nsmallest(RENEWALS_MAX, renewed, key=renewed.__getitem__)
-        due = {group for group in oldest if final or renewed[group] + RENEW_S < now}
+        renewed = self._memory.renewed
+        # After a restart, the idle groups are not all committed again at once, if their copies are recent.
+        renewed |= {
+            group: now for group in found if listed[group].idle and not here[group].idle and group not in renewed
+        }
+        due_at = {
+            group: renewed.get(group, -math.inf) + (RENEW_IDLE_S if listed[group].idle else RENEW_S)
+            for group in offsets
+        }
+        oldest = heapq.nsmallest(RENEWALS_MAX, due_at, key=due_at.__getitem__)
+        due = {group for group in oldest if final or due_at[group] < now}
 
         async def sync_group(group: str) -> None:
             with self._record_errors(f"the offsets of the group {group} do not follow"):
@@ -344,6 +385,8 @@ class Sync:
                     where in ends and ours[where].offset > theirs.offset for where, theirs in offsets[group].items()
                 ):
                     self._add_note("groups have read further here than at the source, and are not moved back", group)
+                if all(where in ours and ours[where].offset == each.offset for where, each in offsets[group].items()):
+                    self._idle.mark_copied(group)
                 if final and _has_members(listed[group]):
                     self._add_note("groups still have members at the source, whose later commits are lost", group)
                     if any(theirs.offset < ends.get(where, 0) for where, theirs in offsets[group].items()):
@@ -364,7 +407,6 @@ class Sync:
                     self._add_note(text, name)
 
         await for_each_concurrently(sorted(offsets), sync_group, at_once=GROUPS_AT_ONCE)
-        self._memory.queues = {name: known for name, known in self._memory.queues.items() if name in listed}
         await for_each_concurrently(sorted(progress), sync_queue)
         self._groups.coordinators = {name: node for name, node in self._groups.coordinators.items() if name in listed}
 
@@ -390,6 +432,8 @@ class Sync:
                 )
             elif followed := {where: offset for where, offset in committed.items() if where.topic in copies}:
                 offsets[group] = followed
+            else:
+                self._idle.mark_copied(group)
         return offsets
 
     async def _fetch_source_progress(self, names: list[str], copies: Collection[str]) -> dict[str, queues.Progresses]:
@@ -502,6 +546,10 @@ class Sync:
                         text, f"{acl.principal} {acl.operation} {acl.resource} {acl.name}{'*' * acl.prefixed}"
                     )
         memory.acls &= granted | kept
+
+
+def _as_idle_listings(names: list[str]) -> dict[str, GroupListing]:
+    return {name: GroupListing(name, "classic", "Empty", "", idle=True) for name in names}
 
 
 def _is_share_group(group: GroupListing) -> bool:

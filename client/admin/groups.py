@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
 import msgspec
@@ -13,6 +13,7 @@ from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVer
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
 from ..errors import error_from_code
+from ..net.cluster import Cluster
 from ..permissions import add_missing_permission
 from ..positions import TopicPartition, partitions_by_topic
 from .base import AdminBase
@@ -41,6 +42,29 @@ def omit_idle_if_many(groups: list[GroupListing]) -> list[GroupListing]:
     """The groups that an overview shows: the idle ones only if they are few."""
     used = [group for group in groups if not group.idle]
     return used if len(groups) - len(used) > IDLE_SHOWN else groups
+
+
+async def list_groups(cluster: Cluster, *, omit_idle: bool = False, among: Sequence[str] = ()) -> list[GroupListing]:
+    """The groups of all brokers, sorted by name. The arguments only save work: a broker may list all groups anyway."""
+
+    async def list_from_all_brokers() -> list[GroupListing]:
+        await cluster.refresh(())
+        found, request = {}, apis.ListGroupsRequest(include_idle=True, omit_idle=omit_idle, among=list(among))
+        for node in cluster.metadata.brokers:
+            answer = cast(apis.ListGroupsResponse, await cluster.call(LIST_GROUPS, request, node=node))
+            if answer.error_code:
+                raise for_code(answer.error_code)(f"the groups of broker {node}")
+            for listed in answer.groups:
+                found[listed.group_id] = GroupListing(
+                    listed.group_id,
+                    listed.group_type or "classic",
+                    listed.group_state,
+                    listed.protocol_type,
+                    listed.idle,
+                )
+        return [found[group] for group in sorted(found)]
+
+    return await cluster.retrying(list_from_all_brokers, what="the list of groups")
 
 
 class GroupMember(msgspec.Struct, frozen=True):
@@ -80,25 +104,7 @@ class Groups(AdminBase):
 
     async def groups(self) -> list[GroupListing]:
         """The consumer groups of all brokers, sorted by name."""
-
-        async def list_from_all_brokers() -> list[GroupListing]:
-            await self._cluster.refresh(())
-            found, request = {}, apis.ListGroupsRequest(include_idle=True)
-            for node in self._cluster.metadata.brokers:
-                answer = cast(apis.ListGroupsResponse, await self._cluster.call(LIST_GROUPS, request, node=node))
-                if answer.error_code:
-                    raise for_code(answer.error_code)(f"the groups of broker {node}")
-                for listed in answer.groups:
-                    found[listed.group_id] = GroupListing(
-                        listed.group_id,
-                        listed.group_type or "classic",
-                        listed.group_state,
-                        listed.protocol_type,
-                        listed.idle,
-                    )
-            return [found[group] for group in sorted(found)]
-
-        return await self._cluster.retrying(list_from_all_brokers, what="the list of groups")
+        return await list_groups(self._cluster)
 
     async def group(self, name: str) -> GroupInfo:
         """One group with its members. Raises GroupIdNotFoundError."""

@@ -219,6 +219,7 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
         ),
         Row("kafka_consumergroup_lag_sum", "consumergroup,topic", "The sum of the group's lags in a topic."),
         Row("kafka_consumergroup_members", "consumergroup", "Members of the group."),
+        Row("logeion_consumergroups_left_out", "", "Groups without members whose offsets and lag are left out."),
         Row(
             "logeion_consumergroup_state",
             "consumergroup,topic,partition,state",

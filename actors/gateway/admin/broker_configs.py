@@ -20,7 +20,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.addresses import advertised_host_port, format_address
 from ...settings.config import Config
 from ...settings.group_settings import group_defaults, group_setting_ranges
-from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS
+from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS, THROTTLES
 from ...settings.sections import GroupsSection
 from ..core.brokers import own_endpoint
 from .config_rows import TYPES, ConfigSource, Layer, Row, broker_config_synonyms, topic_default_synonyms
@@ -71,6 +71,9 @@ def _dynamic_config_rows(cluster: ClusterView) -> list[Row]:
             layers = topic_default_synonyms(image, BROKER_NAMES[name])
         else:
             layers = broker_config_synonyms(image, name, known)
+        if name in THROTTLES and len(layers) == 1:
+            # Kafka lists no value for an unset throttle. Scripts wait until a removed one has none.
+            layers = [Layer(name, None, ConfigSource.DEFAULT)]
         if name in own:
             layers.insert(-1, Layer(name, str(own[name]), ConfigSource.STATIC_BROKER))
         rows.append(Row(name, layers, TYPES[known.type], known.doc))

@@ -14,10 +14,12 @@ from ..core.pace import iter_yielding
 from ..core.requests import Deadline, map_concurrently, map_deduplicated
 from ..port.connection import Exchange
 from .hidden_readers import find_hidden_readers
-from .routing import Groups
+from .routing import SHARED_NAME_MAX, Groups
 
 TIMEOUT_S = 15.0
 DELETE_S = 15.0
+# With more names, ListGroups ignores ``among``.
+AMONG_NAMES_MAX = 10_000
 
 # From this version on an unknown group is an error, not a dead group (KIP-1043).
 NOT_FOUND_SINCE = 6
@@ -88,8 +90,14 @@ async def list_groups(
 ) -> apis.ListGroupsResponse:
     """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
     deadline, rights = Deadline(TIMEOUT_S), exchange.connection.rights
+    message = m.ListGroups()
+    # With a filter, a client could learn which topics one hidden group reads.
+    if not request.hidden_readers_of:
+        among = request.among
+        fits = 0 < len(among) <= AMONG_NAMES_MAX and max(map(len, among)) <= SHARED_NAME_MAX
+        message = m.ListGroups(among=among if fits else None, omit_idle=request.omit_idle)
     try:
-        entries = await groups.list_local_groups(m.ListGroups(), deadline)
+        entries = await groups.list_local_groups(message, deadline)
         hidden = await find_hidden_readers(cluster, groups, rights, entries, request.hidden_readers_of, deadline)
     except KafkaError as error:
         return apis.ListGroupsResponse(error_code=error.code)
@@ -130,9 +138,8 @@ async def delete_groups(
             described = await groups.query_coordinator_or_index(group, message, m.GroupDescribed, deadline)
             code = described.code
             if not code:
-                code = (
-                    await groups.call_coordinator(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
-                ).code
+                deletion = m.DeleteGroup(group=group, only_idle=request.only_idle)
+                code = (await groups.call_coordinator(group, deletion, m.GroupAnswered, DELETE_S)).code
             # Progress without a group is left by a deletion that failed half-way, or by clients that never joined.
             if code == GroupIdNotFoundError.code or (not code and described.group_type == SHARE):
                 await forget_progress(group, deadline)
@@ -140,7 +147,8 @@ async def delete_groups(
             code = error.code
         return apis.DeletableGroupResult(group_id=group, error_code=code)
 
-    return apis.DeleteGroupsResponse(results=await map_concurrently(request.groups_names, delete_group))
+    results = await map_concurrently(request.groups_names, delete_group)
+    return apis.DeleteGroupsResponse(results=results, only_idle=request.only_idle)
 
 
 async def describe_assignment(partitions: Iterable[m.TopicPartitions]) -> apis.ConsumerGroupAssignment:

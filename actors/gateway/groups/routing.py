@@ -8,11 +8,15 @@ runs, the group index of the offsets partition answers.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
+
+from msgspec.structs import replace
 
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
@@ -53,7 +57,12 @@ CONFIRM_S = 1.0
 PARKED_MAX = 50_000
 
 # Requests that a healthy coordinator or index answers at once. Joins wait for members, and commits for the log.
-PROMPT = (m.HeartbeatGroup, m.DescribeGroup, m.ListGroups)
+PROMPT = (m.HeartbeatGroup, m.DescribeGroup, m.ListGroups, m.QueryGroups)
+
+# The longest name of a group that shares a message to the index with other groups.
+SHARED_NAME_MAX = 1_000
+# The most names in one ``ListGroups``.
+AMONG_MAX = 1_000
 
 # Kafka's settings of the offsets topic, but with a larger batch: all records that a group writes for one request are
 # one batch, which may be as large as the request. Segments are smaller, because a new group index reads the whole
@@ -77,6 +86,14 @@ class Site:
     leaving: bool = False
 
 
+@dataclass
+class SharedQuery:
+    """The groups that share one ``QueryGroups``. ``replies`` becomes empty if each must ask alone."""
+
+    groups: list[str]
+    replies: asyncio.Future[Sequence[m.Message | None]]
+
+
 class Groups(CoordinatorTopic):
     """The Coordinators and group indexes that this gateway knows."""
 
@@ -89,6 +106,8 @@ class Groups(CoordinatorTopic):
         self._sites: dict[str | Key, Site] = {}
         self._failed: dict[str, str] = {}
         self._waiting = 0
+        # The queries that are not sent yet: by partition, client request, and whether they ask for offsets.
+        self._shared_queries: dict[tuple[Key, Deadline, bool], SharedQuery] = {}
 
     @cached_property
     def _start_waiters(self) -> Waiters:
@@ -252,9 +271,43 @@ class Groups(CoordinatorTopic):
                 log.debug("the coordinator of %s has ended; the group index answers instead", group)
             except LaneError as error:
                 raise to_kafka_error(error, COORDINATOR) from error
-        return await self.query_group_index(
-            await self.local_partition_for(group, deadline), message, expected, deadline
-        )
+        key = await self.local_partition_for(group, deadline)
+        offsets = isinstance(message, m.FetchOffsets) and message.partitions is None
+        if (offsets or isinstance(message, m.DescribeGroup)) and len(group) <= SHARED_NAME_MAX:
+            reply = await self._query_index_with_others(key, group, offsets, deadline)
+            if isinstance(reply, expected):
+                return reply
+        return await self.query_group_index(key, message, expected, deadline)
+
+    async def _query_index_with_others(
+        self, key: Key, group: str, offsets: bool, deadline: Deadline
+    ) -> m.Message | None:
+        """The index's reply about this group; None if the caller must ask alone.
+
+        A client's request may name thousands of groups. Those that get here in one turn of the loop share a message,
+        which the first one sends.
+        """
+        slot = key, deadline, offsets
+        if (query := self._shared_queries.get(slot)) is not None:
+            at = len(query.groups)
+            query.groups.append(group)
+            shared = await query.replies
+            return shared[at] if shared else None
+        query = self._shared_queries[slot] = SharedQuery([group], self._cluster.loop.create_future())
+        replies: Sequence[m.Message | None] = ()
+        try:
+            try:
+                await asyncio.sleep(0)
+            finally:
+                del self._shared_queries[slot]
+            if len(query.groups) > 1:
+                message = m.QueryGroups(groups=query.groups, offsets=offsets)
+                replies = (await self.query_group_index(key, message, m.GroupsQueried, deadline)).replies
+        finally:
+            # The future is cancelled if the client's request is.
+            if not query.replies.done():
+                query.replies.set_result(replies)
+        return replies[0] if replies else None
 
     async def fetch_committed_offsets(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
         """The group's committed offsets, with every commit that was acknowledged before this call.
@@ -315,7 +368,7 @@ class Groups(CoordinatorTopic):
         raise CoordinatorLoadInProgressError("the group index is starting")
 
     async def list_local_groups(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
-        """Every group of this node's offsets partitions, from the indexes; running Coordinators have newer entries."""
+        """The groups of this node's offsets partitions, from the indexes; running Coordinators have newer entries."""
         topic = self._cluster.image.topic(OFFSETS_TOPIC)
         if topic is None:
             return []
@@ -326,23 +379,27 @@ class Groups(CoordinatorTopic):
             if not cluster.leader_error_code(topic.topic_id, partition)
         ]
         entries: dict[str, m.GroupEntry] = {}
-        for key in keys:
-            page: m.ListGroups | None = message
+        parts, running = [message], self.running_groups
+        if (among := message.among) is not None:
+            parts = [replace(message, among=among[at : at + AMONG_MAX]) for at in range(0, len(among), AMONG_MAX)]
+            running = sorted(set(running).intersection(among))
+        for key, part in itertools.product(keys, parts):
+            page: m.ListGroups | None = part
             while page is not None:
                 listed = await self.query_group_index(key, page, m.GroupsListed, deadline)
                 entries.update((entry.group, entry) for entry in listed.groups)
-                page = m.ListGroups(after=listed.groups[-1].group) if listed.more else None
+                page = replace(part, after=listed.last) if listed.more else None
 
         async def refresh_group_entry(group: str) -> None:
             if (lane := await self._get_or_dial_lane(self._running_coordinator(group))) is None:
                 return
             try:
-                reply = await self._send_request(lane, message, max(0.05, deadline.remaining_s))
+                reply = await self._send_request(lane, m.ListGroups(), max(0.05, deadline.remaining_s))
             except LaneError:
                 return  # the entry of the index stays
             if isinstance(reply, m.GroupsListed):
                 entries.pop(group, None)
                 entries.update((entry.group, entry) for entry in reply.groups)
 
-        await map_concurrently(self.running_groups, refresh_group_entry)
+        await map_concurrently(running, refresh_group_entry)
         return list(entries.values())

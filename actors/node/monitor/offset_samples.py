@@ -9,14 +9,17 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
-from logeion.console.metrics import format_partition_labels, make_labelled_metric, quote_label_value
+from logeion.console.metrics import format_partition_labels, make_labelled_metric, quote_label_value, unlabelled_metric
 from logeion.console.view import Metric, Sample
 from logeion.progress.figures import GROUP_FIGURES, QUEUE_FIGURES, Figure
 from logeion.progress.verdict import Verdict
 
-from ...messages import QueueEntry
+from ...messages import GroupPositions, QueueEntry
 from ...metadata.image import MetadataImage
 from .verdicts import Offsets
+
+# The most offsets of groups without members in a scrape. Each offset is two series.
+EMPTY_OFFSETS_MAX = 30_000
 
 
 class Backlogs(msgspec.Struct, kw_only=True):
@@ -29,11 +32,24 @@ class Backlogs(msgspec.Struct, kw_only=True):
     offsets: Offsets = msgspec.field(default_factory=Offsets)
 
 
+def _groups_to_scrape(groups: list[GroupPositions]) -> list[GroupPositions]:
+    """All groups with members. Of the others as many as fit: first the watched ones, and first the latest commits."""
+    empty = [group for group in groups if not group.members]
+    left, omitted = EMPTY_OFFSETS_MAX, set()
+    for group in sorted(empty, key=lambda group: (bool(group.histories), group.committed_ms), reverse=True):
+        if (count := sum(map(len, group.topics.values()))) <= left:
+            left -= count
+        else:
+            omitted.add(group.group)
+    return [group for group in groups if group.group not in omitted]
+
+
 def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     """The metrics; a group's lag is left out where the log's end is not known."""
     # The image goes on changing while the page is written.
     names = {topic.topic_id: topic.name for topic in image.topics.values()}
-    logs = offsets.logs
+    logs, groups = offsets.logs, _groups_to_scrape(offsets.groups)
+    left_out = offsets.left_out + len(offsets.groups) - len(groups)
     shown = [
         (format_partition_labels(names[log.topic_id], log.partition), log)
         for log in logs.values()
@@ -42,7 +58,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
 
     def group_topic_positions() -> Iterator[tuple[str, str, list[tuple[int, int]]]]:
         """Where each group stands in the topics that still exist, after the labels of group and topic."""
-        for group in offsets.groups:
+        for group in groups:
             for topic_id, positions in group.topics.items():
                 if topic_id in names:
                     yield (
@@ -74,7 +90,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
                 yield f"{{{labels}}}", total
 
     def member_count_samples() -> Iterator[Sample]:
-        for group in offsets.groups:
+        for group in groups:
             yield {"consumergroup": group.group}, group.members
 
     topic, group = "kafka_topic_partition", "kafka_consumergroup"
@@ -88,6 +104,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
         make_labelled_metric(f"{group}_lag", lag_samples()),
         make_labelled_metric(f"{group}_lag_sum", lag_sum_samples()),
         make_labelled_metric(f"{group}_members", member_count_samples()),
+        unlabelled_metric("logeion_consumergroups_left_out", left_out),
     ]
 
 

@@ -361,12 +361,24 @@ def config(
 
 
 @group.command()
-@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@click.option("--idle", is_flag=True, help="Delete all idle groups, but no receipts of files and no redrives.")
 @yes_option
 @output_option
 @connection_options
-def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Delete groups without members and their positions. Asks first on a terminal."""
+def delete(names: tuple[str, ...], idle: bool, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Delete groups without members and their positions. Asks first on a terminal.
+
+    A group is idle after seven days without a member or a commit, so a monthly job's group may be idle too.
+    `logeion group ls -o json` marks the idle groups. In a script, --idle needs --yes.
+    """
+    if bool(names) == idle:
+        raise click.UsageError("give either the names of groups or --idle")
+    if idle:
+        from logeion.cli.admin.idle_groups import delete_idle_groups
+
+        delete_idle_groups(yes, output, bootstrap, timeout_s)
+        return
     confirm_or_abort(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
 
     async def delete_group(cluster: Cluster, name: str) -> None:

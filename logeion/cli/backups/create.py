@@ -22,7 +22,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.queues import SHARE
-from logeion.client.consumer.group_offsets import GroupOffsets
+from logeion.client.consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
@@ -217,15 +217,16 @@ async def _copy_partitions_to_end(copies: dict[TopicPartition, Copy], tails: dic
 
 
 async def _fetch_group_positions(cluster: Cluster) -> Positions:
-    groups = GroupOffsets(cluster)
     found: dict[str, list[SavedOffset]] = defaultdict(list)
-
-    async def fetch_group_offsets(group: str) -> None:
-        for tp, offset in (await groups.fetch_offsets_with_metadata(group)).items():
-            found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
-
     shares = {group.group: group.kind.lower() == SHARE for group in await Groups(cluster).groups()}
-    await for_each_concurrently([group for group, share in shares.items() if not share], fetch_group_offsets)
+    names = [group for group, share in shares.items() if not share]
+    for at in range(0, len(names), GROUPS_TOGETHER):
+        committed = await GroupOffsets(cluster).committed_for_groups(names[at : at + GROUPS_TOGETHER])
+        for group, offsets in committed.items():
+            if isinstance(offsets, LogeionError):
+                raise offsets
+            for tp, offset in offsets.items():
+                found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
     return Positions(
         found, await queues.fetch_share_group_progress(cluster, [group for group, share in shares.items() if share])
     )

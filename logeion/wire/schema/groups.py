@@ -204,6 +204,10 @@ class ListGroupsRequest(Struct):
     include_idle: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
     # Only Logeion: which of these topics are read by groups that the client may not describe?
     hidden_readers_of: Annotated[list[String], Since(3), Tagged(OWN_TAG + 1)] = []
+    # Only Logeion: the response may leave out the idle groups.
+    omit_idle: Annotated[Bool, Since(3), Tagged(OWN_TAG + 2)] = False
+    # Only Logeion: if there are names, the response may leave out the other groups.
+    among: Annotated[list[String], Since(3), Tagged(OWN_TAG + 3)] = []
 
 
 class ListedGroup(Struct):
@@ -240,6 +244,8 @@ class DeleteGroupsRequest(Struct):
     """Key 42, versions 0-2, flexible from 2."""
 
     groups_names: list[String] = []
+    # Only Logeion: a group that is not idle stays, and gets NON_EMPTY_GROUP.
+    only_idle: Annotated[Bool, Since(2), Tagged(OWN_TAG)] = False
 
 
 class DeletableGroupResult(Struct):
@@ -254,3 +260,5 @@ class DeleteGroupsResponse(Struct):
 
     throttle_time_ms: Int32 = 0
     results: list[DeletableGroupResult] = []
+    # Only Logeion: the broker has understood ``only_idle``. Others ignore that field.
+    only_idle: Annotated[Bool, Since(2), Tagged(OWN_TAG)] = False

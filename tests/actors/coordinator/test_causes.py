@@ -54,12 +54,21 @@ def test_a_removed_classic_member_is_named_with_its_timeout(session_ms: int, cau
     assert take_causes(group)[2:] == [(cause, "silent")]
 
 
-def test_a_static_members_return_is_no_cause_but_an_unused_member_id_is() -> None:
+def test_a_static_members_return_and_an_unused_member_id_cause_no_rebalance() -> None:
     group = Driver()
     group.stable("a", instance_id="a")
     group.join(instance_id="a", session_timeout_ms=60_000)
     group.join(require_member_id=True)
     group.wait(11)
+    assert not take_causes(group)[1:] and group.machine.describe().state == "Stable"
+
+
+def test_a_client_that_leaves_before_it_has_joined_is_a_cause() -> None:
+    group = Driver()
+    group.stable("a")
+    group.join(require_member_id=True)
+    [unused] = group.machine.membership.pending
+    group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=unused)]))
     assert take_causes(group)[1:] == [("abandoned", "")]
 
 

@@ -5,20 +5,33 @@ from __future__ import annotations
 import random
 import tracemalloc
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.coordinator import group_table, idle_groups
+from logeion.actors.coordinator import index as index_module
 from logeion.actors.coordinator.idle_groups import Survey, max_idle_groups
 from logeion.actors.coordinator.index import GroupIndex
-from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, ShareValue
+from logeion.actors.coordinator.records import (
+    ClassicValue,
+    ConsumerValue,
+    GroupKey,
+    GroupRecord,
+    OffsetKey,
+    OffsetValue,
+    ShareValue,
+    encode,
+)
 from logeion.actors.coordinator.step import Now
-from logeion.actors.coordinator.stored import Stored
+from logeion.actors.coordinator.stored import GroupStore, Stored
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
 from logeion.client.admin.redrive import progress_group_id
 from logeion.log.steps import finish
+from logeion.wire import errors
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.receipts import receipt_group_name
@@ -222,3 +235,88 @@ def test_live_groups_are_listed_before_the_other_groups_are_decoded(monkeypatch:
         assert [group.group for group in page.groups] == expected and not page.complete
     assert not index.groups.skipped
     assert index.stored_records("unread") and index.groups.skipped
+
+
+def test_empty_groups_are_read_without_a_machine_and_with_its_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    def position(group: str, partition: int, **fields: Any) -> GroupRecord:
+        value = OffsetValue(offset=2**40 + partition, commit_time_ms=5, topic_id=TOPIC_ID, **fields)
+        return GroupRecord(OffsetKey(group, "t", partition), value)
+
+    index, store = indexed(), GroupStore()
+    store.migrate_to_kafka_format()
+    add(index, "classic", 30)
+    add(index, "größe", 30, runs=0)
+    head = ConsumerValue(group_epoch=4, assignment_epoch=4, time_ms=5, assignor="range")
+    records = [GroupRecord(GroupKey("new"), head), position("new", 0, leader_epoch=3, first_partitions=2)]
+    for record in [*records, position("new", 1, metadata="note"), position("new", 2)]:
+        for stored in store.encode_changes(record):
+            index.apply_record(stored)
+    index.apply_record(Stored(*encode(position("classic", 1))))
+    names = list(index.groups)
+    machines = [index.read_only_machine(name) for name in names]
+    survey_and_find_due(index)
+    monkeypatch.setattr(index_module, "GroupMachine", None)
+
+    described = [machine.describe() for machine in machines]
+    assert [finish(index.describe_group(name)) for name in names] == described
+    assert finish(index.query_groups(m.QueryGroups(groups=[*names, "unknown"]))).replies == [*described, None]
+    fetched = [machine.fetch_offsets(m.FetchOffsets(group=machine.group)) for machine in machines]
+    assert [index.fetch_offsets(m.FetchOffsets(group=name)) for name in names] == fetched
+    assert finish(index.query_groups(m.QueryGroups(groups=names, offsets=True))).replies == fetched
+
+
+def test_a_shared_reply_has_no_members_no_open_transaction_and_no_large_group() -> None:
+    members = Driver()
+    members.stable("a")
+    index = indexed(members.log)
+    add(index, "large", 30, offsets=201)
+    add(index, "open", 30)
+    index.apply_record(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
+    assert finish(index.query_groups(m.QueryGroups(groups=["large", "open"], offsets=True))).replies == [None, None]
+    assert finish(index.query_groups(m.QueryGroups(groups=["g"]))).replies == [None]
+    assert finish(index.describe_group("g")) == members.machine.describe()
+
+
+def test_a_list_can_omit_the_idle_groups_or_keep_to_some_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    def names(among: list[str] | None = None, omit_idle: bool = False) -> list[str]:
+        pages = [finish(index.list_groups_page(None, NOW.wall_ms, among, omit_idle=omit_idle))]
+        while pages[-1].more:
+            pages.append(finish(index.list_groups_page(pages[-1].last, NOW.wall_ms, among, omit_idle=omit_idle)))
+        return [entry.group for page in pages for entry in page.groups]
+
+    monkeypatch.setattr(index_module, "PAGE_GROUPS", 2)
+    monkeypatch.setattr(index_module, "PAGE_OMITTED", 3)
+    index = indexed()
+    for name in "abcdefgh":
+        add(index, name, 1 if name in "ah" else 30, offsets=1)
+    assert names(omit_idle=True) == names(omit_idle=True) == ["a", "h"]
+    add(index, "e", 0, runs=0, offsets=1)
+    assert names(omit_idle=True) == ["a", "e", "h"]
+    assert names(among=list("hzcbb")) == ["b", "c", "h"] and names() == list("abcdefgh")
+
+
+@pytest.mark.parametrize("use", ["none", "commit", "transaction", "member id", "member that left", "queue"])
+def test_a_deletion_of_idle_groups_spares_a_group_that_has_come_into_use(use: str) -> None:
+    index = indexed([GroupRecord(GroupKey("g"), ShareValue(1, {}))] if use == "queue" else [])
+    if use != "queue":
+        add(index, "g", 30)
+    group = Driver()
+    group.machine, group.time = index.read_only_machine("g"), NOW.wall_ms / 1000
+    if use in ("commit", "transaction"):
+        group.machine.offsets.commit([OffsetToCommit(topic="t", partition=0, offset=9)], NOW, pending=use != "commit")
+    elif use == "member id":
+        group.join(require_member_id=True)
+    elif use == "member that left":
+        group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=group.stable("a")[0])]))
+    code = group.ask(m.DeleteGroup(group="g", only_idle=True)).code
+    assert (code, group.machine.exists) == ((0, False) if use == "none" else (errors.NonEmptyGroupError.code, True))
+
+
+def test_wide_groups_of_this_week_are_listed_up_to_a_number_of_offsets(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idle_groups, "LISTED_OFFSETS", 20)
+    index = indexed()
+    for days in (3, 1, 4, 2):
+        add(index, f"run-{days}", days)
+    survey_and_find_due(index)
+    page = finish(index.list_group_offsets(ListPositions(), 0))
+    assert ([group.group for group in page.groups], page.left_out) == (["run-1", "run-2"], 2)

@@ -45,7 +45,7 @@ def indexed(*logs: list[GroupRecord], **settings: int) -> GroupIndex:
 def list_all(index: GroupIndex) -> list[GroupEntry]:
     pages = [finish(index.list_groups_page(None, NOW.wall_ms))]
     while pages[-1].more:
-        pages.append(finish(index.list_groups_page(pages[-1].groups[-1].group, NOW.wall_ms)))
+        pages.append(finish(index.list_groups_page(pages[-1].last, NOW.wall_ms)))
     return [entry for page in pages for entry in page.groups]
 
 

@@ -106,6 +106,15 @@ def test_what_is_set_while_brokers_run_is_shown_with_where_it_was_set() -> None:
     assert (row.name, row.value, row.config_source, row.read_only) == (key, "100", 3, False)
 
 
+def test_a_throttle_has_a_value_only_while_it_is_set() -> None:
+    world, key = World(), "leader.replication.throttled.rate"
+    for value in ("5", None):
+        world.image.apply(ConfigChanged(resource="broker", name="1", key=key, value=value))
+        rows = describe(world, 4, BROKER, "1").configs
+        rates = [row.value for row in rows if row.name.endswith(("throttled.rate", "bytes.per.second"))]
+        assert rates == [None, value, None]
+
+
 def test_the_cluster_wide_broker_defaults_are_empty() -> None:
     assert describe(World(), 4, BROKER, "").configs == []
 

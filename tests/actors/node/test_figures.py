@@ -1,14 +1,17 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from logeion.actors.messages import GroupPositions, LogEnds
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged, MetadataImage, PartitionChanged
 from logeion.actors.node.machine.figures import Figures, build_cluster_summary, cluster_metrics, node_metrics
+from logeion.actors.node.monitor import offset_samples
 from logeion.actors.node.monitor.offset_samples import offset_metrics
 from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.console.metrics import render_in_chunks
+from logeion.progress.verdict import NO_HISTORY
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 
 
@@ -123,6 +126,16 @@ def test_a_group_lags_by_the_records_that_exist() -> None:
     assert page[f"{group}_current_offset_sum.behind.orders"] == 35 and page[f"{group}_lag_sum.between.orders"] == 5
     assert page[f"{group}_members.ahead"] == 2
     assert not any("f" * 32 in name for name in page)
+
+
+def test_a_scrape_limits_the_offsets_of_groups_without_members(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(offset_samples, "EMPTY_OFFSETS_MAX", 5)
+    two = {ORDERS: [(0, 1), (1, 1)]}
+    groups = [GroupPositions(f"run-{number}", 0, two, committed_ms=number) for number in (1, 3, 2)]
+    groups += [GroupPositions("live", 1, two), GroupPositions("stopped", 0, two, histories=[(ORDERS, 0, NO_HISTORY)])]
+    page = values("".join(render_in_chunks(offset_metrics(world(), Offsets(groups=groups, left_out=10)))))
+    shown = {name.split(".")[1] for name in page if name.startswith("kafka_consumergroup")}
+    assert shown == {"live", "stopped", "run-3"} and page["logeion_consumergroups_left_out"] == 12
 
 
 def test_the_clusters_metrics_have_kafka_exporters_names() -> None:
