@@ -170,9 +170,8 @@ def main() -> None:
     print(report.heading("Tools, backups and mirrors beside idle groups"))
     print(report.table(COLUMNS, [[groups, *figures] for groups, figures in found.items()]))
     if baseline_ms is not None:
-        print(
-            f"\nThe baseline's backup takes {baseline_ms:.2f} ms a group, {baseline_ms / few.backup_ms:.1f} times as much."
-        )
+        factor = baseline_ms / few.backup_ms
+        print(f"\nThe baseline's backup takes {baseline_ms:.2f} ms a group, {factor:.1f} times as much.")
     for figures in found.values():
         if figures.describe_ms > SPREAD * few.describe_ms or figures.backup_ms > SPREAD * few.backup_ms:
             sys.exit("a cost grows faster than the number of groups")

@@ -13,6 +13,8 @@ OFFSETS_TOPIC = "__consumer_offsets"
 @lru_cache(maxsize=1024)
 def partition_for_group(group: str, partitions: int) -> int:
     """The partition of the offsets topic that holds this group: Kafka's rule, Java's ``String.hashCode`` modulo."""
+    if partitions == 1:
+        return 0
     code = 0
     data = group.encode("utf-16-be", "surrogatepass")
     for unit in struct.unpack(f">{len(data) // 2}H", data):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import Counter
-from collections.abc import AsyncIterator, Generator, Iterable
+from collections.abc import AsyncIterator, Generator, Iterable, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
@@ -79,6 +79,13 @@ class _Paced(AsyncIterator[T]):
 def iter_yielding(items: Iterable[T]) -> AsyncIterator[T]:
     """The items, with a rest whenever the request's step is used up. Several tasks may share the iterator."""
     return _Paced(items)
+
+
+def iter_pieces(items: Sequence[T]) -> AsyncIterator[Sequence[T]]:
+    """``iter_yielding`` in pieces of ``SMALL`` items, for items that take less time than a look at the clock."""
+    if len(items) <= SMALL:
+        return _Paced((items,))
+    return _Paced(items[at : at + SMALL] for at in range(0, len(items), SMALL))
 
 
 async def run_generator_time_sliced(steps: Generator[object, None, T]) -> T:

@@ -13,7 +13,7 @@ from logeion.wire.copies import CLIENT_ID, MARK, RESTORE
 from ... import messages as m
 from ...metadata.image import MetadataImage, Topic
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.pace import iter_yielding
+from ..core.pace import iter_pieces, iter_yielding
 from ..core.requests import Deadline, map_deduplicated, max_items_per_request
 from ..port.connection import Exchange
 from .routing import Groups
@@ -225,15 +225,7 @@ async def _request_offsets_by_topic(
     cluster: ClusterView, groups: Groups, message: m.FetchOffsets, topics: Sequence[Named] | None, deadline: Deadline
 ) -> dict[str, list[m.OffsetToCommit]]:
     """The offsets of these topics, or of all. Raises ``KafkaError``, also for an error code in the answer."""
-    wanted = [
-        (topic.name, number)
-        async for topic in iter_yielding(topics or ())
-        if topic.name
-        async for number in iter_yielding(topic.partition_indexes)
-    ]
-    characters = sum([len(name) async for name, _ in iter_yielding(wanted)])
-    if len(wanted) > max_items_per_request(cluster.config) or characters > MOST_BYTES:
-        raise errors.InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
+    wanted = await _list_wanted_partitions(cluster, topics) if topics else []
     found: dict[str, list[m.OffsetToCommit]] = {}
     for at in range(0, len(wanted) or 1, FETCHED_AT_ONCE):
         piece = message if topics is None else replace(message, partitions=wanted[at : at + FETCHED_AT_ONCE])
@@ -246,10 +238,24 @@ async def _request_offsets_by_topic(
         elif answer.first_partitions and any(_is_beyond_topic(cluster.image, offset) for offset in offsets):
             # Another gateway may have told the client of the partition before this one has learnt of it.
             await cluster.confirmation.catch_up_metadata()
-        async for offset in iter_yielding(offsets):
-            gained = _lacks_offset_in_gained_partition(cluster.image, answer.first_partitions, offset)
-            found.setdefault(offset.topic, []).append(replace(offset, offset=0) if gained else offset)
+        async for some in iter_pieces(offsets):
+            for offset in some:
+                gained = _lacks_offset_in_gained_partition(cluster.image, answer.first_partitions, offset)
+                found.setdefault(offset.topic, []).append(replace(offset, offset=0) if gained else offset)
     return found
+
+
+async def _list_wanted_partitions(cluster: ClusterView, topics: Sequence[Named]) -> list[tuple[str, int]]:
+    wanted = [
+        (topic.name, number)
+        async for topic in iter_yielding(topics)
+        if topic.name
+        async for number in iter_yielding(topic.partition_indexes)
+    ]
+    characters = sum([len(name) async for name, _ in iter_yielding(wanted)])
+    if len(wanted) > max_items_per_request(cluster.config) or characters > MOST_BYTES:
+        raise errors.InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
+    return wanted
 
 
 def _is_beyond_topic(image: MetadataImage, offset: m.OffsetToCommit) -> bool:
@@ -274,7 +280,9 @@ async def _add_gained_partitions(image: MetadataImage, answer: m.OffsetsFetched)
         if (topic := image.topic_by_id(topic_id)) is not None
         async for number in iter_yielding(range(count, len(topic.partitions)))
     }
-    async for offset in iter_yielding(answer.offsets if gained else ()):
+    if not gained:
+        return answer.offsets
+    async for offset in iter_yielding(answer.offsets):
         gained.discard((offset.topic, offset.partition))
     rows = [m.OffsetToCommit(topic=name, partition=at, offset=-1) async for name, at in iter_yielding(sorted(gained))]
     return answer.offsets + rows
@@ -341,7 +349,8 @@ async def _fetch_group_offsets(
                         metadata=offset.metadata,
                         error_code=offset.code,
                     )
-                    async for offset in iter_yielding(offsets)
+                    async for some in iter_pieces(offsets)
+                    for offset in some
                 ],
             )
             async for name, offsets in iter_yielding(found.items())

@@ -219,19 +219,23 @@ def run_with_cluster_client(
 
     from logeion.errors import LogeionError
 
-    async def connect_run_and_close() -> T:
+    # Not the task's result: at its end, asyncio.run may build the repr of that, which is slow for a large one.
+    results: list[T] = []
+
+    async def connect_run_and_close() -> None:
         cluster = create_cluster_client(bootstrap, timeout_s)
         try:
             if connect:
                 await cluster.start()
-            return await work(cluster)
+            results.append(await work(cluster))
         finally:
             await cluster.close()
 
     try:
-        return asyncio.run(connect_run_and_close())
+        asyncio.run(connect_run_and_close())
     except LogeionError as error:
         raise as_cli_error(error) from error
+    return results[0]
 
 
 def run_with_admin_client(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
