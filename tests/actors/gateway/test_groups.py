@@ -197,6 +197,40 @@ async def offset_across_a_new_epoch(leader: int, seconds: float) -> int:
         )
 
 
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_groups_of_one_request_share_a_message_to_the_index_or_ask_alone(fails: bool) -> None:
+    asked = []
+
+    async def query_index(key: Any, message: Any, expected: Any, deadline: Deadline) -> m.Message:
+        asked.append(message.groups if expected is m.GroupsQueried else message.group)
+        if expected is m.GroupDescribed:
+            return m.GroupDescribed(group=message.group)
+        if fails:
+            raise errors.CoordinatorLoadInProgressError("it starts")
+        return m.GroupsQueried(replies=[m.GroupDescribed(group="a"), None, m.GroupDescribed(group="c")])
+
+    async def describe_all() -> list[Any]:
+        groups, deadline = World().groups, Deadline(60)
+        query = groups.query_coordinator_or_index
+        with patch.object(groups, "query_group_index", query_index):
+            calls = (query(name, m.DescribeGroup(group=name), m.GroupDescribed, deadline) for name in "abc")
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    found = [getattr(reply, "group", "error") for reply in asyncio.run(describe_all())]
+    assert found == ["error" if fails else "a", "b", "c"]
+    assert asked == [["a", "b", "c"], "b", *("c" if fails else "")]
+
+
+def test_a_list_that_asks_for_hidden_readers_ignores_the_filters(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logeion.actors.gateway.groups.admin.find_hidden_readers", AsyncMock(return_value=[]))
+    world = GroupWorld()
+    world.groups.list_local_groups = listed = AsyncMock(return_value=[])
+    for topics, expected in (([], m.ListGroups(among=["g"], omit_idle=True)), (["orders"], m.ListGroups())):
+        request = apis.ListGroupsRequest(among=["g"], omit_idle=True, hidden_readers_of=topics)
+        assert world.call(list_groups, 16, 5, request).error_code == 0
+        assert listed.call_args.args[0] == expected
+
+
 def test_offsets_are_read_again_if_this_node_leads_their_partition_in_a_new_epoch() -> None:
     assert asyncio.run(offset_across_a_new_epoch(leader=1, seconds=60)) == 8
     with pytest.raises(errors.CoordinatorLoadInProgressError):
