@@ -233,7 +233,8 @@ def decode_plain_commit(key: bytes, value: bytes | None) -> tuple[str, int, int,
         return None
     at = 6 + int.from_bytes(key[2:4])
     end = at + int.from_bytes(key[at - 2 : at])
-    return key[at:end].decode(), int.from_bytes(key[end : end + 4], signed=True), *_USUAL_FIELDS.unpack(value)
+    offset, epoch, time_ms = _USUAL_FIELDS.unpack(value)
+    return key[at:end].decode(), int.from_bytes(key[end : end + 4], signed=True), offset, epoch, time_ms
 
 
 def decode_key(key: bytes) -> tuple[Kind, AnyKey]:

@@ -40,6 +40,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The pause between two rounds. Within these limits it is PAUSE_FACTOR times as long as the last round.
 ROUND_S, ROUND_MAX_S, PAUSE_FACTOR = 2.0, 30.0, 4
+# The time between two rounds while a pass through the idle groups uses that time.
+PASS_S = 1.0
 # How long one group may hold up a round.
 GROUP_S = 5.0
 # A node handles a connection's requests one by one, and a commit waits for its Coordinator's start and for the disk.
@@ -131,10 +133,11 @@ class Sync:
         while True:
             began, before, pause_s = loop.time(), self.problems, ROUND_S
             try:
+                was_passing = self._idle.is_passing
                 await self.run_sync_round()
                 pause_s = min(max(ROUND_S, PAUSE_FACTOR * (loop.time() - began)), ROUND_MAX_S)
-                if self._idle.is_passing:
-                    until = loop.time() + ROUND_S
+                if was_passing or self._idle.is_passing:
+                    until = loop.time() + PASS_S
                     while self._idle.is_passing and loop.time() < until:
                         await self._sync_next_idle_groups()
                     pause_s = max(0.0, until - loop.time())
