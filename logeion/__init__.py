@@ -147,8 +147,7 @@ def _before_fork() -> None:
 
 def _wait_for_imports() -> None:
     for _ in range(round(_FORK_WAIT_S / _POLL_S)):  # not by the clock, which a test may have frozen
-        # A thread that forks is in this module. gevent's thread ids are not those of ``_current_frames``.
-        if not any(_is_importing(frame) for frame in _list_top_frames() if frame.f_globals is not globals()):
+        if not any(_is_importing(frame) for frame in _list_top_frames() if not _is_forking(frame)):
             return
         time.sleep(_POLL_S)
     logging.getLogger("logeion.client").warning(
@@ -166,6 +165,11 @@ def _list_top_frames() -> list[FrameType]:
     finally:
         if must_pause:
             gc.enable()
+
+
+def _is_forking(frame: FrameType) -> bool:
+    """Whether this top frame is of the hook. gevent's thread ids are not those of ``_current_frames``."""
+    return frame.f_globals is globals() and frame.f_code.co_name not in ("__getattr__", "__dir__")
 
 
 def _is_importing(frame: FrameType | None) -> bool:

@@ -211,3 +211,20 @@ def read():
 def test_a_bucket_takes_its_first_two_requests_at_once():
     [port] = free_ports(1)
     race("obstore.store", "missed", "read()", "read()", BUCKET.format(port=port))
+
+
+def test_a_fork_waits_for_an_import_that_is_just_asking_the_package_for_a_name() -> None:
+    """That thread's top frame is in the same file as the hook."""
+    program = """
+import logeion, queue, sys, threading, time, types
+answers = queue.SimpleQueue()
+logeion._HOMES, logeion._FORK_WAIT_S = types.SimpleNamespace(get=answers.get), 0.01
+body = {"__name__": "logeion.late", "logeion": logeion}
+thread = threading.Thread(target=exec, args=("hasattr(logeion, 'name')", body), daemon=True)
+thread.start()
+while not any(frame.f_code.co_name == "__getattr__" for frame in logeion._list_top_frames()):
+    time.sleep(0.001)
+logeion._before_fork()
+"""
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
+    assert "still imports a module" in ended.stderr

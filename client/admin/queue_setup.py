@@ -61,6 +61,22 @@ def choose_letters_retention_ms(brokers: Sequence[Mapping[str, str]]) -> int | N
     return kept_ms if all(0 <= default_ms < kept_ms for default_ms in defaults_ms) else None
 
 
+async def fetch_broker_retentions(cluster: Cluster, *, of_all: bool = True) -> list[dict[str, str]]:
+    """Each running broker's settings about retention. Empty if one is silent, or with ``of_all`` if one is down."""
+    admin, brokers = Admin(cluster), []
+    try:
+        async with asyncio.timeout(ASK_S):
+            for broker in (await Operations(cluster).describe_cluster()).nodes:
+                if not broker.fenced:
+                    found = await admin.broker_configs(broker.node, [OFFSETS_KEPT, POLICY, *RETENTION_UNITS_MS])
+                    brokers.append({setting.name: setting.value for setting in found if setting.value is not None})
+                elif of_all:
+                    return []
+    except (errors.LogeionError, TimeoutError):
+        return []
+    return brokers
+
+
 class QueueSetup:
     """The settings of one queue, which need not exist yet. All methods raise LogeionError."""
 
@@ -118,26 +134,12 @@ class QueueSetup:
                 ):
                     raise errors.RequestTimedOutError(f"broker {node} has not heard of {min(unknown)} yet")
 
-    async def _fetch_broker_retentions(self) -> list[dict[str, str]]:
-        """Each broker's settings about retention. Empty unless every registered broker tells them."""
-        brokers = []
-        try:
-            async with asyncio.timeout(ASK_S):
-                for broker in (await Operations(self._cluster).describe_cluster()).nodes:
-                    if broker.fenced:
-                        return []
-                    found = await self._admin.broker_configs(broker.node, [OFFSETS_KEPT, POLICY, *RETENTION_UNITS_MS])
-                    brokers.append({setting.name: setting.value for setting in found if setting.value is not None})
-        except (errors.LogeionError, TimeoutError):
-            return []
-        return brokers
-
     async def _ensure_dead_letter_topic(self, name: str) -> None:
         try:
             await self._admin.topic(name)
         except errors.UnknownTopicOrPartitionError:
             configs = {TAKES_LETTERS: "true", "cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
-            if kept_ms := choose_letters_retention_ms(await self._fetch_broker_retentions()):
+            if kept_ms := choose_letters_retention_ms(await fetch_broker_retentions(self._cluster)):
                 configs["retention.ms"] = str(kept_ms)
             with contextlib.suppress(errors.TopicAlreadyExistsError):
                 await self._admin.create_topic(name, configs=configs)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Iterable
@@ -19,7 +18,7 @@ from ..positions import TopicPartition
 from .admin import Admin
 from .groups import LIST_GROUPS, GroupListing
 from .places import Place, resolve_target_offsets
-from .queue_setup import ASK_S, OFFSETS_KEPT
+from .queue_setup import OFFSETS_KEPT, fetch_broker_retentions
 from .queues import DEAD_LETTER_TOPIC, SHARE
 from .redrive import progress_group_id
 
@@ -73,11 +72,14 @@ async def warn_of_expired_position(cluster: Cluster, name: str, warn: Callable[[
     """Warns of letters of queue ``name`` that a redrive may have sent before its offsets expired. Does not raise."""
     admin, group = Admin(cluster), progress_group_id(name)
     try:
-        topic = next(row.value or "" for row in await admin.queue_configs(name) if row.name == DEAD_LETTER_TOPIC)
+        topic = {row.name: row.value for row in await admin.queue_configs(name)}.get(DEAD_LETTER_TOPIC)
+        if not topic:
+            return
         partitions = {TopicPartition(topic, row.index) for row in (await cluster.topic(topic)).partitions}
         if not (unmarked := partitions.difference(await GroupOffsets(cluster).fetch_offsets(group))):
             return
-        minutes = await _fetch_offsets_kept_minutes(cluster)
+        told = (broker.get(OFFSETS_KEPT) for broker in await fetch_broker_retentions(cluster, of_all=False))
+        minutes = min(map(int, filter(None, told)), default=OFFSETS_KEPT_MINUTES)
         recent = Place(time_ms=max(int(time.time() * 1000) - minutes * 60_000, 0))
         first_recent = await resolve_target_offsets(cluster, unmarked, recent)
     except errors.LogeionError as error:
@@ -88,14 +90,6 @@ async def warn_of_expired_position(cluster: Cluster, name: str, warn: Callable[[
             f"topic {topic!r} has letters that are older than {minutes / 1440:g} days, and offsets of group {group!r} "
             "may have expired since: if an earlier redrive has sent these letters, they are sent again"
         )
-
-
-async def _fetch_offsets_kept_minutes(cluster: Cluster) -> int:
-    found = []
-    with contextlib.suppress(errors.LogeionError, TimeoutError):
-        async with asyncio.timeout(ASK_S):
-            found = await Admin(cluster).broker_configs(min(cluster.metadata.brokers), [OFFSETS_KEPT])
-    return next((int(setting.value) for setting in found if setting.value), OFFSETS_KEPT_MINUTES)
 
 
 async def _topics_read_by_group(admin: Admin, group: GroupListing) -> set[str] | None:

@@ -221,6 +221,9 @@ def _explain_standstill(rows: Sequence[Verdict]) -> str:
             return f"A rebalance waits for {awaited} to rejoin. The other members cannot read meanwhile."
         case "failing":
             tries = f"{first.history.attempts} consumers in a row have stopped at {place}"
+            if poll_ms := first.history.exceeded_poll_ms:
+                cause = f"They drop out after about {format_age(poll_ms)}, their max.poll.interval.ms"
+                return f"{tries}. {cause}: a batch takes too long, or hangs. The last one was {who}."
             return f"{tries}, perhaps at a bad record. The last one was {who}."
         case "left_stuck":
             return f"Its consumer, {who}, stood at {place}, and has left."

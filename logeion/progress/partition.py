@@ -19,6 +19,8 @@ SLACK_S, FETCHES_S = 5.0, 120.0
 SUSPECT_S = 8.0
 # A member that has taken over a standstill must stay this long before its work elsewhere explains it.
 TURN_S = 20.0
+# Samples see at least this share of the stay of a member that leaves at the end of its poll interval.
+POLL_SHARE = 0.75
 
 
 class Change(NamedTuple):
@@ -139,6 +141,12 @@ class PartitionWatch:
     def is_suspect(self) -> bool:
         """Whether a member's standstill has lasted long enough to look for a cause."""
         return self.assigned and self.assigned_s >= SUSPECT_S
+
+    @property
+    def exceeded_poll_s(self) -> float:
+        """The members' ``max.poll.interval.ms`` in seconds, if those of a crash loop have stayed about that long."""
+        has_stayed = self.state == "failing" and self.assigned_s >= POLL_SHARE * self._poll_s * (self.attempts - 1)
+        return self._poll_s if has_stayed else 0.0
 
     # Offsets
 

@@ -151,6 +151,7 @@ class ReaderWatch:
             assigned_ms=_to_ms(assigned_s),
             usual_ms=_to_ms(self._interval.usual_s - COMMIT_S),
             attempts=0 if is_finished else partition.attempts,
+            exceeded_poll_ms=_to_ms(partition.exceeded_poll_s),
             at_transaction=partition.at_transaction,
             last_member=partition.member,
             awaited=self._awaited[:AWAITED_MAX],

@@ -222,6 +222,8 @@ def test_redrive_warns_of_letters_that_are_older_than_offsets_last(
         assert "older than 7 days" in find_warnings()[0]
         patch.setattr(Admin, "queue_configs", AsyncMock(side_effect=errors.RequestTimedOutError))
         assert "age of the letters is unknown" in find_warnings()[0]
+        patch.setattr(Admin, "queue_configs", AsyncMock(return_value=[]))
+        assert not find_warnings(), "a broker without the setting has no letters"
     add_letter(401)
     sent = logeion(bootstrap, "queue", "redrive", name, "--force", "--yes")
     assert sent.returncode == 0 and sent.stderr.count("older than 400 days") == 1

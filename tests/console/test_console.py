@@ -426,6 +426,23 @@ def test_the_header_is_not_healthy_while_the_findings_are_unknown(page: Page) ->
     expect(page.locator("#health")).to_have_text("Readers unknown")
 
 
+def test_the_overview_names_the_findings_that_it_has_no_room_to_explain(page: Page) -> None:
+    common = {"reader": "group", "detail": "A cause.", "next": ""}
+    rows = [{**common, "name": f"g{n}", "title": f"T{n}", "level": "error" if n < 10 else "warning"} for n in range(12)]
+    answer = {"rows": rows, "total": 12, "complete": True}
+    page.route("**/api/attention*", lambda route: route.fulfill(json=answer))
+    page.goto("/")
+    expect(page.locator(".finding")).to_have_count(8)
+    expect(page.locator(".titles.bad a")).to_have_text(["T8", "T9"])
+    expect(page.locator(".titles.warn a")).to_have_text(["T10", "T11", "Show 4 more findings in full"])
+    page.get_by_text("Show 4 more findings").click()
+    expect(page.locator(".finding")).to_have_count(12)
+    expect(page.locator(".titles")).to_have_count(0)
+    answer.update(rows=[], total=0, settling=True)
+    expect(page.locator("main")).to_contain_text("A coordinator has just moved")
+    expect(page.locator("#health")).to_have_text("Readers unknown")
+
+
 def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:
     nodes.topic(3)
     page.goto("/")

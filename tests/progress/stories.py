@@ -420,6 +420,19 @@ def a_crash_loop_that_no_sample_sees(story):
         story.leave()
         story.run(pause_s)
     assert story.findings[0].detail.startswith("7 consumers in a row have stopped at offset 0 of orders-0")
+    assert "perhaps at a bad record" in story.findings[0].detail
+
+
+@expects("stuck", "GroupStuck")
+def each_batch_takes_longer_than_the_poll_interval(story):
+    story.serve(MINUTE)
+    for _ in range(4):
+        story.run(5 * MINUTE)
+        story.leave()
+        story.run(MINUTE)
+        story.join()
+    assert "after about 5 min, their max.poll.interval.ms" in story.findings[0].detail
+    assert "bad record" not in story.findings[0].detail
 
 
 @expects("no_consumer", "GroupAbsent")

@@ -75,7 +75,8 @@ class AttentionApi:
         rows = await map_in_time_slices(
             finding_to_json, (found for found in findings if query.match.lower() in found.name.lower())
         )
-        return {**query.paginate(rows), "complete": offsets.all_groups, "at_ms": offsets.at_ms}
+        settling = monitor.offsets.memory.is_settling(now_ms)
+        return {**query.paginate(rows), "complete": offsets.all_groups, "settling": settling, "at_ms": offsets.at_ms}
 
 
 def finding_to_json(finding: Finding) -> dict[str, object]:

@@ -83,27 +83,28 @@ class ClusterApi:
         problems = {
             name: {"total": len(cluster[name]), "rows": _first_few_partitions(cluster[name])} for name in PROBLEMS
         }
-        stalled = [
-            (topic.internal, topic.name, number)
-            for answer in filter(None, answers.values())
-            for topic_id, number in answer.stalled
-            if (topic := node_state.image.topic_by_id(topic_id)) and rights.allows(DESCRIBE, TOPIC, topic.name)
-        ]
-        rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
-        problems["stalled"] = {"total": len(stalled), "rows": rows}
-        healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
-        healthy = healthy and not any(node["disk_full"] for node in nodes)
-        unreachable = [text for answer in filter(None, answers.values()) for text in answer.unreachable]
+        reports = list(filter(None, answers.values()))
+        problems["stalled"] = self._list_stalled_partitions(reports, rights)
+        unreachable = [text for report in reports for text in report.unreachable]
         cluster["unreachable"] = unreachable[:NAMED] if figures else []
-        healthy = healthy and not unreachable
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
         cluster["mirror_stops"] = count_stopped_partitions(node_state.image) if figures else 0
-        cluster["tiering"] = [text for found in tiers.values() for text in found.problems][:NAMED] if figures else []
-        cluster["set_aside"] = [text for found in tiers.values() for text in found.set_aside] if figures else []
         cluster["mirror_problems"] = [each.problem for each in mirrors if each.problem][:NAMED] if figures else []
-        healthy = healthy and not (cluster["tiering"] or cluster["mirror_stops"] or cluster["mirror_problems"])
-        return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
+        overview = {**cluster, **_list_tiering_problems(tiers if figures else {}), **problems, "nodes": nodes}
+        healthy = _is_healthy(overview, has_closed_ports=bool(unreachable))
+        return {**overview, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
+
+    def _list_stalled_partitions(self, reports: list[m.LogsDescribed], rights: Permissions) -> dict[str, Any]:
+        image = self._monitor.node_state.image
+        stalled = [
+            (topic.internal, topic.name, number)
+            for report in reports
+            for topic_id, number in report.stalled
+            if (topic := image.topic_by_id(topic_id)) and rights.allows(DESCRIBE, TOPIC, topic.name)
+        ]
+        rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
+        return {"total": len(stalled), "rows": rows}
 
     async def _visible_topics(self, rights: Permissions) -> list[Topic]:
         """The topics that these rights show."""
@@ -210,6 +211,22 @@ class ClusterApi:
 def _first_few_partitions(rows: list[PartitionRow]) -> list[PartitionRow]:
     """The first few partitions, with those of internal topics last."""
     return heapq.nsmallest(NAMED, rows, key=lambda row: row.topic.startswith("__"))
+
+
+def _list_tiering_problems(tiers: Reports) -> dict[str, list[str]]:
+    return {
+        "tiering": [text for found in tiers.values() for text in found.problems][:NAMED],
+        "set_aside": [text for found in tiers.values() for text in found.set_aside],
+    }
+
+
+def _is_healthy(overview: dict[str, Any], *, has_closed_ports: bool) -> bool:
+    """``overview["healthy"]`` covers only the metadata. A closed port counts also for a user who is not shown it."""
+    has_bad_node = any(node["state"] == "unreachable" or node["disk_full"] for node in overview["nodes"])
+    has_bad_copy = any(overview[name] for name in ("tiering", "mirror_stops", "mirror_problems"))
+    return overview["healthy"] and not (
+        overview["stalled"]["total"] or has_bad_node or has_closed_ports or has_bad_copy
+    )
 
 
 def _with_client_stats(

@@ -167,6 +167,7 @@ class GroupsApi:
             raise HttpError(503, f"the group cannot be read now: {error}") from error
         # The index of an older release ignores ``only``, and lists no members.
         group = next((group for group in listed.groups if group.group == name), m.GroupPositions(name, 0, {}))
+        group = self._monitor.offsets.memory.restore_losses(group, state, self._monitor.peers.system.now_ms())
         topics: dict[str, list[tuple[int, int]]] = {}
         for offset in fetched.offsets:
             topics.setdefault(offset.topic_id, []).append((offset.partition, offset.offset))

@@ -27,6 +27,7 @@ from ...rules.queues_topic import QUEUES_TOPIC, queue_store_socket_name
 from .lag_details import LagDetails
 from .offset_samples import Backlogs
 from .peers import Peers
+from .reader_memory import ReaderMemory
 from .verdicts import Offsets
 
 # Later answers are left out: Prometheus waits 10 s for the whole page.
@@ -50,6 +51,7 @@ class OffsetsGathering(Component):
         self.stalled: Recent[list[Key]] = Recent(self._find_stalled_partitions)
         self._disk_full = False
         self.details: LagDetails = LagDetails(peers, self._query_node)
+        self.memory: ReaderMemory = ReaderMemory()
 
     async def gather_cluster_offsets(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
@@ -134,7 +136,7 @@ class OffsetsGathering(Component):
                 while True:
                     question = replace(request, after=after)
                     page = await self._peers.request(state.leader, name, question, m.PositionsListed, POSITIONS_S)
-                    found.groups += page.groups
+                    found.groups += (self.memory.restore_losses(group, state, found.at_ms) for group in page.groups)
                     found.left_out += page.left_out
                     complete &= page.complete
                     if not page.more:

@@ -12,7 +12,9 @@ import {
 
 const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
 const HEALTH = "logeion cluster health";
-const FINDINGS_SHOWN = 8;
+// The first findings are shown whole, and the next ones by their titles.
+const FINDINGS_WHOLE = 8;
+const FINDINGS_SHOWN = 30;
 const FINDINGS_MAX = 1_000;
 // The page waits this long for the findings. A silent node delays them by seconds.
 const FINDINGS_MS = 150;
@@ -51,10 +53,10 @@ export async function loadOverview() {
 
 /** The header's badges. "Healthy" says that all readers are known, and that none has a finding. */
 export function healthBadge(cluster) {
-  const { rows, total, complete } = cluster.attention;
+  const { rows, total, complete, settling } = cluster.attention;
   const tone = rows.some(({ level }) => level === "error") ? "bad" : "warn";
   const findings = total > 0 && link(plural(total, "finding"), "", {}, `badge.${tone}`);
-  if (cluster.healthy) return findings || (complete ? badge("Healthy", "good") : badge("Readers unknown"));
+  if (cluster.healthy) return findings || (complete && !settling ? badge("Healthy", "good") : badge("Readers unknown"));
   return [troubleBadge(cluster), findings];
 }
 
@@ -83,7 +85,7 @@ export function overviewPage(visit) {
     const command = `echo hello | logeion produce -b ${host}:${port} greetings`;
     const traffic = [["produced", counted("bytes_in")], ["fetched", counted("bytes_out")]];
     return [
-      h("div.stack", problems(cluster)),
+      h("div.stack", problems(cluster, Boolean(attention))),
       tiles(
         ["Nodes running", `${running} of ${cluster.nodes.length}`, running < cluster.nodes.length && "bad"],
         [cluster.hidden ? "Your topics" : "Topics", count(cluster.topics)],
@@ -101,7 +103,7 @@ export function overviewPage(visit) {
 }
 
 /** Errors come first, then warnings. Within each, nodes come before the readers that depend on them. */
-function problems(cluster) {
+function problems(cluster, showsAll) {
   const away = cluster.nodes.filter((node) => node.state !== "running");
   const partitions = Object.entries({ stalled: STALLED, ...PROBLEMS }).map(([name, [text, tone]]) => {
     const { total, rows } = cluster[name];
@@ -111,8 +113,8 @@ function problems(cluster) {
     const progress = name === "reassigning" ? link("Show the progress", "nodes") : nextCommand(HEALTH);
     return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more, progress);
   });
-  const { rows, total, complete, late } = cluster.attention;
-  const rest = `And ${plural(total - rows.length, "more finding")}`;
+  const { rows, total, complete, settling, late } = cluster.attention;
+  const whole = showsAll ? rows.length : FINDINGS_WHOLE;
   const rank = (shown) => ["bad", "warn", "plain"].findIndex((tone) => shown.classList.contains(tone));
   const outage = (text) => notice("bad", text, nextCommand(HEALTH));
   const full = cluster.nodes.filter((node) => node.disk_full);
@@ -123,8 +125,9 @@ function problems(cluster) {
     cluster.unreachable.map(outage),
     full.map((node) => outage(`The disk of node ${node.node} is full. It refuses new records.`)),
     partitions,
-    rows.map((row) => finding(row, row.reader)),
-    total > rows.length && notice("warn", link(rest, "", { findings: "all" })),
+    rows.slice(0, whole).map((row) => finding(row, row.reader)),
+    furtherFindings(rows.slice(whole), total - whole),
+    settling && notice("plain", "A coordinator has just moved. Some findings may be missing for a minute."),
     !complete && !late &&
       notice("plain", "The state of some groups is unknown: their node is starting or does not answer."),
     cluster.tiering.map((problem) => notice("warn", problem, nextCommand(HEALTH))),
@@ -134,6 +137,16 @@ function problems(cluster) {
     cluster.set_aside.map((text) => notice("plain", text)),
     cluster.hidden && notice("plain", "Health and counts cover only the topics that you may describe."),
   ].flat().filter(Boolean).sort((left, right) => rank(left) - rank(right));
+}
+
+/** One notice for the titles of the errors, and one for those of the warnings. The last one leads to all findings. */
+function furtherFindings(rows, total) {
+  const titles = (wanted) =>
+    rows.filter(({ level }) => level === wanted).map(({ title, reader, name }) => link(title, reader, { name }));
+  const [errors, warnings] = [titles("error"), titles("warning")];
+  const all = total > 0 && h("span.next", link(`Show ${plural(total, "more finding")} in full`, "", { findings: "all" }));
+  if (errors.length && !warnings.length) return [notice("bad.titles", errors, all)];
+  return [errors.length > 0 && notice("bad.titles", errors), all && notice("warn.titles", warnings, all)];
 }
 
 function nodeTable(visit, cluster) {
