@@ -346,7 +346,8 @@ class ReplicaMachine:
             self._truncate_diverged(effects, answer)
             self._report_loss_before_truncating(effects, now)
         elif (self._may_be_stale or self._is_copy_interrupted()) and self._may_lack_tombstones(answer):
-            effects.append(Reset(answer.log_start, stale=True))
+            # An earlier leader may have deleted more than this one. The log start does not fall (I3).
+            effects.append(Reset(max(answer.log_start, self.log_start), stale=True))
         else:
             self._may_be_stale = False
             self._last_truncation = (-1, -1)

@@ -618,6 +618,14 @@ def test_a_running_follower_that_is_added_again_empties_its_compacted_log() -> N
     assert machine.on_fetch_response(2, answer(high_watermark=50), 500, 0.0) == [Reset(0, stale=True)]
 
 
+@pytest.mark.parametrize(("leader_start", "start"), [(0, 13), (20, 20)])
+def test_a_compacted_log_that_begins_anew_brings_no_deleted_record_back(leader_start: int, start: int) -> None:
+    machine = follower([(3, 0)], 30, slice=part(isr=[1], adding=True), compacted=True, log_start=13, high_watermark=13)
+    fetching(machine)
+    effects = machine.on_fetch_response(1, answer(high_watermark=50, log_start=leader_start), 500, 0.0)
+    assert effects == [Reset(start, stale=True)]
+
+
 @pytest.mark.parametrize(
     ("copy", "begins_anew"),
     [(FirstCopy(6, 31), True), (FirstCopy(7, 31), False), (FirstCopy(6, 30), False)],
