@@ -22,6 +22,6 @@ EXPOSE 9092 9645
 HEALTHCHECK --interval=10s --start-period=60s \
     CMD ["/opt/logeion/bin/python", "-m", "logeion.console.probe", "/var/lib/logeion", "http://127.0.0.1:9644"]
 ENTRYPOINT ["logeion"]
-# The defaults are in actors/tree/image_settings.py. As flags or variables, they would override the user's settings.
+# The defaults are in actors/launch/image_settings.py. As flags or variables, they would override the user's settings.
 ENV LOGEION_IMAGE_VOLUME=/var/lib/logeion
 CMD ["up", "--image-command"]

@@ -1,4 +1,4 @@
-"""What a running node needs to know of the container image. Its settings come from ``tree/image_settings.py``."""
+"""What a running node needs to know of the container image. Its settings come from ``launch/image_settings.py``."""
 
 from __future__ import annotations
 

@@ -15,6 +15,10 @@ import time
 
 from logeion import host
 from logeion.actors.kinds import TREE
+from logeion.actors.launch.claim import StartError, clear_run_dir, lock_data_directory
+from logeion.actors.launch.command import is_ignored_sighup
+from logeion.actors.launch.ports import Ports
+from logeion.actors.launch.root import Root
 from logeion.actors.restarts import Restarts
 from logeion.actors.runtime import signals
 from logeion.actors.runtime.output import log_format, stdio
@@ -22,11 +26,7 @@ from logeion.actors.runtime.process import thespian_traps
 from logeion.actors.runtime.process.processes import reap_children
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.settings.sections import LogSection
-from logeion.actors.tree.claim import StartError, clear_run_dir, lock_data_directory
-from logeion.actors.tree.command import is_ignored_sighup
 from logeion.actors.tree.hangs import Hangs
-from logeion.actors.tree.ports import Ports
-from logeion.actors.tree.root import Root
 from logeion.console.jobs import RunnerStatus
 
 from .plan import AGENT, Plan, try_read_json

@@ -9,8 +9,8 @@ import pytest
 
 import logeion
 from logeion import Acl
+from logeion.actors.launch.secured import security_warnings
 from logeion.actors.settings.loading import load_config
-from logeion.actors.tree.secured import security_warnings
 from logeion.client.acls import guess_principal
 from tests.cli.test_usage import run
 from tests.harness.broker import running_broker

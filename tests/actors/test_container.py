@@ -13,15 +13,15 @@ from click.testing import CliRunner
 
 from logeion.actors.gateway.port.passwords import Passwords
 from logeion.actors.lanes.bind import bind
+from logeion.actors.launch import command, image_directory, image_settings, options
+from logeion.actors.launch.image_settings import mark_directory_for_kafka_vars
+from logeion.actors.launch.secured import security_warnings
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.settings import container
 from logeion.actors.settings.addresses import advertised_host_port
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
 from logeion.actors.storage import identity
-from logeion.actors.tree import command, image_directory, image_settings, options
-from logeion.actors.tree.image_settings import mark_directory_for_kafka_vars
-from logeion.actors.tree.secured import security_warnings
 from logeion.cli.node.up import up
 from logeion.console import probe
 from logeion.wire.errors import ConfigError

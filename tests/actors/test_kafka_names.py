@@ -11,12 +11,12 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
+from logeion.actors.launch import command, options
 from logeion.actors.settings import hints
 from logeion.actors.settings.addresses import advertised_host_port
 from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, find_equivalent_setting
 from logeion.actors.settings.loading import all_setting_keys, load_config
 from logeion.actors.storage import compaction, upkeep
-from logeion.actors.tree import command, options
 from logeion.cli.main import cli
 from logeion.cli.node.up import up
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS

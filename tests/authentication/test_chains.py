@@ -17,8 +17,8 @@ from logeion.actors.gateway.port.tokens import _make_tls_context
 from logeion.actors.lanes import lookups, pem, watched
 from logeion.actors.lanes.bind import resolve_bind_address
 from logeion.actors.lanes.tls import cluster_ssl_context, find_certificate_problems, listener_ssl_context
+from logeion.actors.launch.secured import security_warnings
 from logeion.actors.settings.addresses import is_wildcard_host
-from logeion.actors.tree.secured import security_warnings
 from logeion.addresses import canonical_host, is_loopback, is_valid_host
 from logeion.client.security import security_from_settings
 from logeion.console.access import Guard, Need, parse_host_header

@@ -8,12 +8,12 @@ import pytest
 from click.testing import CliRunner, Result
 from cryptography.hazmat.primitives import serialization
 
+from logeion.actors.launch.options import resolve_paths
+from logeion.actors.launch.ports import Ports
+from logeion.actors.launch.secured import check_cluster_auth, check_listeners
+from logeion.actors.launch.several_nodes import plan_node_configs
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.loading import load_config
-from logeion.actors.tree.options import resolve_paths
-from logeion.actors.tree.ports import Ports
-from logeion.actors.tree.secured import check_cluster_auth, check_listeners
-from logeion.actors.tree.several_nodes import plan_node_configs
 from logeion.cli.main import cli as root
 from logeion.wire.errors import ConfigError
 from tests.harness.secured import Secrets

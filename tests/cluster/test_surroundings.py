@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from logeion.actors.tree.ports import Ports
+from logeion.actors.launch.ports import Ports
 from tests.harness.broker import Broker, running_broker
 from tests.harness.command import READY_S, STOP_S, Command, gone, run_logeion
 from tests.harness.polling import until

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.tree import command
+from logeion.actors.launch import command
 from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.lifecycle.joining import Joining
 from logeion.console import probe

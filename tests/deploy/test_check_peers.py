@@ -14,9 +14,9 @@ import pytest
 from logeion.actors.controller import history_file
 from logeion.actors.controller.cluster_id import Seen
 from logeion.actors.controller.history import History
+from logeion.actors.launch import command
 from logeion.actors.metadata.features import METADATA_VERSION, OFFERED
 from logeion.actors.storage import identity
-from logeion.actors.tree import command
 from tests.harness.in_process import run
 from tests.harness.ports import free_ports
 from tests.harness.served import Served, served

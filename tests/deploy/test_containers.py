@@ -15,9 +15,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.lanes.cluster_port import load_secret
+from logeion.actors.launch.claim import StartError, check_access_and_detect_node, erase_data, lock_data_directory
 from logeion.actors.settings.config import WORKER_BYTES, Config
 from logeion.actors.settings.sections import ClusterSection, NodeSection
-from logeion.actors.tree.claim import StartError, check_access_and_detect_node, erase_data, lock_data_directory
 from logeion.cli.backups import archive
 from logeion.host.cgroups import read_cpu_memory_limits
 from logeion.wire.errors import ConfigError

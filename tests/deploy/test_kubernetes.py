@@ -11,11 +11,11 @@ import pytest
 import yaml
 from cryptography import x509
 
+from logeion.actors.launch.options import check_cluster_settings
+from logeion.actors.launch.secured import check_listeners, security_warnings
 from logeion.actors.node.http.access import configured_admin_token, create_guard_and_save_tokens
 from logeion.actors.settings.addresses import advertised_host_port
 from logeion.actors.settings.loading import load_config
-from logeion.actors.tree.options import check_cluster_settings
-from logeion.actors.tree.secured import check_listeners, security_warnings
 from logeion.cli.kit import profiles
 from tests.deploy.pod_environment import INDEX, ZONE, environment
 from tests.harness.in_process import run

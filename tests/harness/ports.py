@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.tree.ports import Ports
+from logeion.actors.launch.ports import Ports
 
 _CHOSEN = Ports()
 

@@ -36,7 +36,7 @@ import sys
 if sys.orig_argv[1:4] in (["-m", "logeion", "up"], ["-m", "logeion", "serve"]):
     from logeion import builds; builds.load()
     from logeion.actors.runtime.process.thespian_traps import multiproc
-    from logeion.actors.tree import root
+    from logeion.actors.launch import root
     multiproc.MAX_ADMIN_STARTUP_DELAY *= 10
     root.CREATE_S *= 10
 """

@@ -17,9 +17,9 @@ from logeion.actors import messages as m
 from logeion.actors.lanes import network_faults, traces
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.taps import LEASE_S, Taps
+from logeion.actors.launch.options import Options, load_settings
 from logeion.actors.node.chaos import targets
 from logeion.actors.runtime.output.recent_log import RecentLog, redact_bytes
-from logeion.actors.tree.options import Options, load_settings
 from logeion.cli.actors.tree_lines import format_tree_lines
 from logeion.cli.scenarios.file import read_scenario
 from logeion.cli.scenarios.report import Played, Seen, make_report

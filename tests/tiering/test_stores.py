@@ -22,10 +22,10 @@ from typing import Any
 
 import pytest
 
+from logeion.actors.launch import command
 from logeion.actors.runtime.object_store import create_object_store
 from logeion.actors.settings.loading import load_config
 from logeion.actors.settings.tiering import TieringSection
-from logeion.actors.tree import command
 from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.node.doctor import run_checks
 from logeion.errors import ConfigError

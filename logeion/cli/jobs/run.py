@@ -110,7 +110,7 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     resolve_executable(command, directory)
     kept.keep_code()
 
-    from logeion.actors.tree.claim import StartError
+    from logeion.actors.launch.claim import StartError
     from logeion.client.net.cluster import Cluster
     from logeion.errors import ConfigError
     from logeion.runner.command import Runner

@@ -24,7 +24,7 @@ def config() -> None:
 @output_option
 def show(origin: bool, file: Path | None, output: str) -> None:
     """Show all settings as a node would use them."""
-    from logeion.actors.tree.image_settings import load_config_with_image_layers
+    from logeion.actors.launch.image_settings import load_config_with_image_layers
     from logeion.errors import ConfigError
 
     try:

@@ -186,7 +186,7 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
 
 def _require_damaged_log(directory: Path) -> None:
     """No node has marked this log. A node never looks at a log whose sync has failed."""
-    from logeion.actors.tree.claim import StartError, check_access_and_detect_node
+    from logeion.actors.launch.claim import StartError, check_access_and_detect_node
 
     at_rest, unmarked = LogAtRest(directory), f"no broker has found damage in {directory}"
     if FAILED not in at_rest.entries:

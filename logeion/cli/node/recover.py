@@ -25,7 +25,7 @@ from logeion.cli.kit.terminal import print_out
 
 if TYPE_CHECKING:
     from logeion.actors.controller.recovery import SurvivorReport
-    from logeion.actors.tree.survivor import Survivor
+    from logeion.actors.launch.survivor import Survivor
 
 FINDINGS = {
     "without_copy": "no survivor has a copy",
@@ -59,8 +59,8 @@ def _node_options(command: F) -> F:
 @contextlib.contextmanager
 def _open_stopped_node(config_file: Path, data: Path | None) -> Iterator[Survivor]:
     check_platform_supported()
-    from logeion.actors.tree.options import Options, load_settings, resolve_paths
-    from logeion.actors.tree.survivor import Survivor
+    from logeion.actors.launch.options import Options, load_settings, resolve_paths
+    from logeion.actors.launch.survivor import Survivor
     from logeion.errors import LogeionError
 
     try:

@@ -55,8 +55,8 @@ def serve(
     load_compiled_or_plain_build()
     if rate is not None and not join:
         raise click.UsageError("--throttle needs --join")
-    from logeion.actors.tree import command
-    from logeion.actors.tree.options import Options
+    from logeion.actors.launch import command
+    from logeion.actors.launch.options import Options
 
     options = Options(data=data, ready_file=ready_file, tied_to_fd=tied_to_fd, config_file=config_file, guarded=True)
     then = _make_join_callback(rate) if join else None

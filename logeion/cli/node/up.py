@@ -75,8 +75,8 @@ def up(
     """
     check_platform_supported()
     load_compiled_or_plain_build()
-    from logeion.actors.tree.command import run
-    from logeion.actors.tree.options import Options
+    from logeion.actors.launch.command import run
+    from logeion.actors.launch.options import Options
 
     options = Options(
         port=port,
@@ -94,7 +94,7 @@ def up(
     )
     if nodes == 1:
         sys.exit(run(options))
-    from logeion.actors.tree import several_nodes
+    from logeion.actors.launch import several_nodes
 
     again = options.format_command_line(nodes, fresh=True)
     sys.exit(

@@ -42,7 +42,7 @@ def test_the_fixture_serves_schemas_and_topics_and_survives_a_kill(
 
 def test_a_node_without_the_setting_neither_imports_nor_runs_it(logeion_broker: Broker) -> None:
     program = (
-        "import sys; from logeion.actors.tree.command import Config, preload_actor_modules;"
+        "import sys; from logeion.actors.launch.command import Config, preload_actor_modules;"
         "preload_actor_modules(Config());"
         "print([name for name in sys.modules if name.startswith(('logeion.actors.registry', 'uvicorn'))])"
     )

@@ -14,10 +14,10 @@ import pytest
 import logeion
 from logeion import Acl
 from logeion.actors.gateway.port.sasl_session import REFUSAL_DELAY_S
+from logeion.actors.launch.claim import StartError
+from logeion.actors.launch.options import require_secret_if_exposed
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.loading import load_config
-from logeion.actors.tree.claim import StartError
-from logeion.actors.tree.options import require_secret_if_exposed
 from logeion.testing import Broker, broker
 from logeion.wire import apis
 from logeion.wire.errors import ClusterAuthorizationFailedError

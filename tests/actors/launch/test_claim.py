@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.tree.claim import StartError, lock_data_directory, unusable_directory_error
+from logeion.actors.launch.claim import StartError, lock_data_directory, unusable_directory_error
 from tests.harness.tools import require_root
 
 NOBODY = 65534

@@ -9,7 +9,8 @@ import subprocess
 import sys
 from collections.abc import Callable
 
-log: logging.Logger = logging.getLogger(__name__)
+# JSON logs show the logger's name, so it stays as released.
+log: logging.Logger = logging.getLogger("logeion.actors.tree.reloading")
 
 CHECK_S = 30.0
 

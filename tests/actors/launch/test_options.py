@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.tree.claim import META, NODES, StartError
-from logeion.actors.tree.options import Options, check_directory_layout, count_nodes_in_directory
+from logeion.actors.launch.claim import META, NODES, StartError
+from logeion.actors.launch.options import Options, check_directory_layout, count_nodes_in_directory
 from logeion.cli.main import cli as root
 
 
@@ -26,7 +26,7 @@ def test_the_command_is_taken_as_it_was_given(monkeypatch: pytest.MonkeyPatch) -
     """What ``up`` makes of the proposed command is what it was proposed for."""
     seen: list[tuple[Options, int]] = []
     monkeypatch.setattr(
-        "logeion.actors.tree.several_nodes.run_nodes",
+        "logeion.actors.launch.several_nodes.run_nodes",
         lambda options, count, *_, **__: seen.append((options, count)) or 0,
     )
     flags = ["-n", "3", "--port", "5", "--admin-port", "0", "--data", "a b", "--advertise", "h:1", "--ready-file", "r"]

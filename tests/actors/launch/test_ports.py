@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.lanes.port_file import PortFile
-from logeion.actors.tree import ports as module
-from logeion.actors.tree.ports import Ports
+from logeion.actors.launch import ports as module
+from logeion.actors.launch.ports import Ports
 from logeion.wire.errors import ConfigError
 
 ADDRESS = "127.0.0.1"
@@ -97,7 +97,7 @@ def test_a_port_somebody_listens_on_is_refused_by_its_address() -> None:
 
 def test_a_mark_ends_with_its_process_however_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     program = (
-        "from logeion.actors.tree.ports import Ports; ports = Ports(); "
+        "from logeion.actors.launch.ports import Ports; ports = Ports(); "
         f"print(ports.reserve_any_port('{ADDRESS}', '--port'), flush=True); input()"
     )
     with subprocess.Popen(

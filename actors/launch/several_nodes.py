@@ -62,7 +62,8 @@ from .options import (
 from .ports import Ports
 from .secured import check_listeners
 
-log: logging.Logger = logging.getLogger(__name__)
+# JSON logs show the logger's name, so it stays as released.
+log: logging.Logger = logging.getLogger("logeion.actors.tree.several_nodes")
 
 SECRET = "cluster.secret"
 CLUSTER_ADDRESS = "127.0.0.1"
