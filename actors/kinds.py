@@ -103,7 +103,8 @@ _ROWS = (
     Kind("partition", ".partition.actor:PartitionShell", WITH_REPLICA, BY_NODE),
     Kind("replica", ".replica.actor:ReplicaShell", WITH_REPLICA, BY_NODE),
     Kind("coordinator", ".coordinator.actor:CoordinatorShell", ON_DEMAND, BY_NODE, OFFSETS_TOPIC),
-    Kind("index", ".coordinator.index_actor:IndexShell", BESIDE_LEADER, BY_NODE, OFFSETS_TOPIC, label="coordinator"),
+    Kind("index", ".group_index.actor:IndexShell", BESIDE_LEADER, BY_NODE, OFFSETS_TOPIC,
+         label="coordinator", logger="logeion.actors.coordinator"),
     # Each transaction waits for two appends. In the leader's worker they wake no other process.
     Kind("transactions", ".transactions.actor:TransactionShell", BESIDE_LEADER, BY_NODE, TRANSACTIONS_TOPIC,
          in_leaders_worker=True, label="coordinator"),

@@ -13,7 +13,7 @@ from logeion.log.reading.lookup import timestamp_at_offset
 from logeion.log.reading.records_end import MayRead
 from logeion.wire.errors import StorageError
 
-from ..coordinator.index_actor import IndexShell
+from ..group_index.actor import IndexShell
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
 from ..rules.topic_names import INTERNAL_TOPICS

@@ -11,9 +11,9 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, OffsetKey, OffsetValue, ShareValue
 from logeion.actors.coordinator.tenure import describe_past, update_tenure
-from logeion.actors.coordinator.watch import Facts, GroupWatch
 from logeion.actors.gateway.records.cursors import Cursors
 from logeion.actors.gateway.records.fetch_gaps import FetchGaps, list_fetches
+from logeion.actors.group_index.watch import Facts, GroupWatch
 from logeion.actors.node.monitor.offset_samples import progress_metrics, queue_progress_metrics
 from logeion.actors.node.monitor.verdicts import Offsets, assess_group_progress, assess_queue_progress
 from logeion.console.metrics import render_in_chunks

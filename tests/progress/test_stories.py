@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from logeion.actors.coordinator import watch
+from logeion.actors.group_index import watch
 from logeion.actors.node.monitor.rebalances import SETTLED_MS, find_rebalance_loops
 from logeion.cli.generate import prometheus
 from logeion.console.shapes import Event

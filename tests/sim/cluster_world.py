@@ -34,8 +34,8 @@ from unittest import mock
 import msgspec
 
 from bench.harness import results
-from logeion.actors.coordinator import index_actor
 from logeion.actors.gateway.records import sources
+from logeion.actors.group_index import actor as index_actor
 from logeion.actors.kinds import BY_NODE
 from logeion.actors.partition import publisher
 from logeion.log.disk import journal

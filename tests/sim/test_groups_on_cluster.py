@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator import index_actor
+from logeion.actors.group_index import actor as index_actor
 from logeion.actors.rules import expiry_delay
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase

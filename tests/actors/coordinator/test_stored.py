@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.coordinator import records
-from logeion.actors.coordinator.index import GroupIndex
 from logeion.actors.coordinator.kafka_schemas import decode_key
 from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble_group_records, is_msgpack
+from logeion.actors.group_index.index import GroupIndex
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.config import LogConfig

@@ -16,7 +16,7 @@ from logeion.actors.coordinator.records import (
     ShareValue,
 )
 from logeion.actors.coordinator.tenure import describe_past
-from logeion.actors.coordinator.watch import Facts, GroupWatch
+from logeion.actors.group_index.watch import Facts, GroupWatch
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.monitor.verdicts import Offsets, assess_group_progress, assess_queue_progress
 from logeion.log.steps import Steps, finish

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator.actor import CoordinatorShell
-from logeion.actors.coordinator.index_actor import IndexShell
+from logeion.actors.group_index.actor import IndexShell
 from logeion.actors.runtime.companion import CompanionShell
 from tests.sim.world.replicas import PartitionProcess
 from tests.sim.world.shells import ShellProcess

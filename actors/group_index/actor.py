@@ -29,6 +29,9 @@ from logeion.wire.errors import CoordinatorLoadInProgressError, KafkaError, NotC
 
 from .. import messages as m
 from ..component import handles
+from ..coordinator.machine import OFFSETS_CHECK_MS
+from ..coordinator.step import Now
+from ..coordinator.stored import Stored, pack_stored_records
 from ..lanes.lane import Lane, LaneError, LaneTimeout
 from ..messages.groups import KAFKA_FORMAT
 from ..metadata.features import writes_offsets_in_kafka_format
@@ -42,12 +45,10 @@ from ..storage.tail import Tail
 from .assignees import list_awaited_members
 from .idle_groups import Survey
 from .index import PAGE_GROUPS, GroupIndex
-from .machine import OFFSETS_CHECK_MS
-from .step import Now
-from .stored import Stored, pack_stored_records
 from .watch import Facts
 
-log: logging.Logger = logging.getLogger(__name__)
+# The level that operators set for the coordinators holds for the indexes too.
+log: logging.Logger = logging.getLogger("logeion.actors.coordinator.index_actor")
 
 REACH_S = 10.0
 # Bytes of records in one answer to a Coordinator that loads (a lane's header holds 16 MiB).

@@ -18,8 +18,8 @@ from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header
 from logeion.wire.compression import SNAPPY, compress, decompress
 from logeion.wire.records import decode_batch_records
 
-from .kafka_schemas import plain_commit_group
-from .stored import UNREADABLE, Stored, validate_and_decode_key
+from ..coordinator.kafka_schemas import plain_commit_group
+from ..coordinator.stored import UNREADABLE, Stored, validate_and_decode_key
 
 # A new group is compressed when this number of newer groups has appeared.
 NEW_GROUPS = 1_000

@@ -10,10 +10,6 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator import group_table, idle_groups
-from logeion.actors.coordinator import index as index_module
-from logeion.actors.coordinator.idle_groups import Survey, max_idle_groups
-from logeion.actors.coordinator.index import GroupIndex
 from logeion.actors.coordinator.records import (
     ClassicValue,
     ConsumerValue,
@@ -26,6 +22,10 @@ from logeion.actors.coordinator.records import (
 )
 from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import GroupStore, Stored
+from logeion.actors.group_index import group_table, idle_groups
+from logeion.actors.group_index import index as index_module
+from logeion.actors.group_index.idle_groups import Survey, max_idle_groups
+from logeion.actors.group_index.index import GroupIndex
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
@@ -36,8 +36,8 @@ from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.receipts import receipt_group_name
 from logeion.wire.records import build_batch
-from tests.actors.coordinator.test_index import NOW, indexed, list_all
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
+from tests.actors.group_index.test_index import NOW, indexed, list_all
 from tests.harness.stored_groups import DAY_MS, batch_of, group_records
 
 

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
 from logeion.actors.coordinator.step import Now
@@ -18,6 +17,7 @@ from logeion.actors.coordinator.stored import (
     pack_stored_records,
     unpack_stored_records,
 )
+from logeion.actors.group_index.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.messages import (
     CommitOffsets,
     DeleteOffsets,

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator.pending import Pending
 from logeion.actors.coordinator.stored import Stored
+from logeion.actors.group_index.pending import Pending
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from logeion.progress.facts import Member
 
+from ..coordinator.records import ClassicValue, MemberValue, SavedMember, ShareMemberValue
 from ..messages import Assignee, DescribedMember
 from ..rules.consumer_protocol import decode_assigned_topics
-from .records import ClassicValue, MemberValue, SavedMember, ShareMemberValue
 
 # Clients choose their ids. A member id differs from others at its end.
 TEXT_MAX = 200

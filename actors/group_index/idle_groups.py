@@ -16,15 +16,15 @@ import msgspec
 from logeion.log.steps import Steps
 from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
 
+from ..coordinator.classic import ClassicGroup
+from ..coordinator.consumer import ConsumerGroup
+from ..coordinator.kafka_schemas import plain_commit_time
+from ..coordinator.machine import IDLE_MS, GroupMachine
+from ..coordinator.share import SHARE
+from ..coordinator.stored import Stored, assemble_group_records, is_msgpack
+from ..coordinator.tenure import EPOCH_AFTER_ONE_RUN
 from ..messages import GroupDescribed
 from ..settings.sections import GroupsSection
-from .classic import ClassicGroup
-from .consumer import ConsumerGroup
-from .kafka_schemas import plain_commit_time
-from .machine import IDLE_MS, GroupMachine
-from .share import SHARE
-from .stored import Stored, assemble_group_records, is_msgpack
-from .tenure import EPOCH_AFTER_ONE_RUN
 
 IDLE_MAX = 50_000
 # A monthly job returns within this time.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from .stored import Stored
+from ..coordinator.stored import Stored
 
 
 class _Write(msgspec.Struct, gc=False):
