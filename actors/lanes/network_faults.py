@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Protocol
 
-from logeion.console.steering import Fault
+from logeion.admin_api.steering import Fault
 
 from ..kinds import kind_of
 from ..messages import STEERING, AnyMessage, Hello

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from logeion.console.steering import Fault, Line
+from logeion.admin_api.steering import Fault, Line
 from logeion.wire.buffers import Buffer
 
 from ..messages import STEERING, AnyMessage, AnySteeringMessage, Message

@@ -10,7 +10,7 @@ from collections import deque
 
 import msgspec
 
-from logeion.console.steering import Line
+from logeion.admin_api.steering import Line
 from logeion.wire.errors import ERRORS
 
 SHOWN_TEXTS = frozenset(("actor", "group", "how", "kind", "member_id", "state", "topic", "transactional_id"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.console.shapes import Event, Found, Level, Search
+from logeion.admin_api.shapes import Event, Found, Level, Search
 
 from .base import Message
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.console.shapes import ProducerList
+from logeion.admin_api.shapes import ProducerList
 from logeion.progress.facts import Bounds, Fetch, Member
 from logeion.progress.verdict import History
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.console.steering import Fault, Line, NodeOrder, NodeTree, Order
+from logeion.admin_api.steering import Fault, Line, NodeOrder, NodeTree, Order
 
 from .base import Message
 

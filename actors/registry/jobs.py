@@ -10,8 +10,8 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from logeion.console.contains import has_text
-from logeion.console.fields import json_field_matches
+from logeion.admin_api.contains import has_text
+from logeion.admin_api.fields import json_field_matches
 from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, find_incompatibilities, parse_schema
 from logeion.schemas.framing import Framed
 from logeion.schemas.json_input import make_json_to_wire_encoder

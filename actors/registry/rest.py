@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from logeion.addresses import is_loopback
-from logeion.console.access import Guard, Need, parse_host_header
+from logeion.admin_api.access import Guard, Need, parse_host_header
 from logeion.schemas.limits import SCHEMA_BYTES_MAX
 
 from ..node.http.connections import HttpConnection

@@ -15,13 +15,13 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Send
 
+from logeion.admin_api.access import Caller, Guard, Need, client_address
+from logeion.admin_api.view import Metric, View
 from logeion.console.time_slices import wait_for_time_slice
 
-from .access import Caller, Guard, Need, client_address
 from .files import inline_script_hash
 from .metrics import CONTENT_TYPE, render_in_chunks
 from .routes import Call, HttpError, Reply, Route, Users
-from .view import Metric, View
 
 log: logging.Logger = logging.getLogger(__name__)
 

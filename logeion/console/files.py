@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 import hashlib
 
+from logeion.admin_api.access import Need
 from logeion.builds import kept
 
-from .access import Need
 from .routes import Call, Reply, Route
 
 _FOLDER = "console/static/"

@@ -7,9 +7,8 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
+from logeion.admin_api.access import Caller, Need
 from logeion.wire.errors import LogeionError
-
-from .access import Caller, Need
 
 Shape = TypeVar("Shape")
 

@@ -8,14 +8,13 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from logeion.admin_api.contains import has_text, matches_hex_search
+from logeion.admin_api.fields import json_field_matches
+from logeion.admin_api.shapes import Found, Search, Shown, ShownRecord
 from logeion.log.reading.view import ByteRange
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
 from logeion.wire.records import Record, decode_batch_records
-
-from .contains import has_text, matches_hex_search
-from .fields import json_field_matches
-from .shapes import Found, Search, Shown, ShownRecord
 
 # The budget of one request in bytes of records. Each record and each batch counts as some further bytes.
 BUDGET, RECORD_COST, BATCH_COST = 16 * 2**20, 256, 4096

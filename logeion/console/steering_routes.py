@@ -7,9 +7,10 @@ from typing import Annotated
 
 import msgspec
 
-from .access import Need
+from logeion.admin_api.access import Need
+from logeion.admin_api.steering import ACTOR_VERBS, ACTORS_MAX, CHAOS_VERBS, NodeOrder, Order, Steering
+
 from .routes import Call, HttpError, Route
-from .steering import ACTOR_VERBS, ACTORS_MAX, CHAOS_VERBS, NodeOrder, Order, Steering
 
 
 class _TreeQuery(msgspec.Struct):

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, kinds_with_placement
 from logeion.actors.runtime import signals
 from logeion.actors.settings.config import OF_EACH_NODE
+from logeion.admin_api.steering import LASTING, HostVerb, NetworkVerb, Order
 from logeion.client import clock
 from logeion.client.admin.admin import Configs
 from logeion.client.arguments import with_argument_checks
@@ -24,7 +25,6 @@ from logeion.client.net.addresses import parse_bootstrap
 from logeion.client.net.connection import Connection
 from logeion.client.net.metadata import Metadata, PartitionInfo
 from logeion.client.topics import TopicName, topic_name_of
-from logeion.console.steering import LASTING, HostVerb, NetworkVerb, Order
 from logeion.host import pids_with_descendants, running_pids
 from logeion.testing.inject import SHARED, How, inject_actor_fault, send_chaos_command
 from logeion.wire.apis import MetadataRequest, MetadataResponse

@@ -11,8 +11,8 @@ from logeion.actors.kinds import IN_WORKER, kinds_with_placement
 from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.messages import How as How
 from logeion.actors.messages import InjectActorFault, Message, Refused, Steer
+from logeion.admin_api.steering import Order
 from logeion.client import clock
-from logeion.console.steering import Order
 
 # The kinds of actors that share processes.
 SHARED = kinds_with_placement(*IN_WORKER)

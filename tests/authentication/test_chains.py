@@ -20,8 +20,8 @@ from logeion.actors.lanes.tls import cluster_ssl_context, find_certificate_probl
 from logeion.actors.launch.secured import security_warnings
 from logeion.actors.settings.addresses import is_wildcard_host
 from logeion.addresses import canonical_host, is_loopback, is_valid_host
+from logeion.admin_api.access import Guard, Need, parse_host_header
 from logeion.client.security import security_from_settings
-from logeion.console.access import Guard, Need, parse_host_header
 from logeion.wire.errors import ConfigError
 from tests.authentication.company import CLIENT, SERVER, Signed
 from tests.authentication.test_setup import certs, checked

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from logeion.actors.lanes.port_file import PortFile
 from logeion.actors.node.http.access import create_guard_and_save_tokens
 from logeion.actors.settings.loading import load_config
+from logeion.admin_api.access import Guard, Need
 from logeion.console import tokens
-from logeion.console.access import Guard, Need
 from logeion.console.app import create_app
 from logeion.console.routes import Call, Route
 from logeion.wire.errors import ConfigError

@@ -6,8 +6,8 @@ import asyncio
 
 import httpx
 
+from logeion.admin_api.view import ActorRow, ClusterRow, Metric, NodeRow
 from logeion.console.app import create_app
-from logeion.console.view import ActorRow, ClusterRow, Metric, NodeRow
 
 ROW = ActorRow(
     kind="partition",

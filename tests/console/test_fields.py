@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.console.fields import json_field_matches
+from logeion.admin_api.fields import json_field_matches
 
 NAMES = st.text('a0ä"\\ \n', max_size=3)
 

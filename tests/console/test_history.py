@@ -19,7 +19,7 @@ from logeion.actors.node.monitor.history_sampler import read_traffic
 from logeion.actors.node.monitor.user_rights import UserRights
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, GROUP, TOPIC
 from logeion.actors.settings.sections import AclsSection
-from logeion.console.access import Caller
+from logeion.admin_api.access import Caller
 from logeion.console.routes import Call, HttpError
 from logeion.wire.acls import PatternType, Permission
 

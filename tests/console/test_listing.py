@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.node.monitor.queries import Listing
+from logeion.admin_api.view import NodeRow
 from logeion.console.routes import HttpError
-from logeion.console.view import NodeRow
 
 ROWS = [
     {"name": "b", "lag": 2, "topics": [], "figures": {"failed": 7}},

@@ -9,8 +9,8 @@ import pytest
 
 from logeion.actors.node.http.logins import password_mechanisms
 from logeion.actors.settings.loading import load_config
+from logeion.admin_api.access import Guard
 from logeion.console import logins
-from logeion.console.access import Guard
 from logeion.console.logins import Attempts, Login, Logins
 
 

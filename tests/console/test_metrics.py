@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from logeion.admin_api.view import Metric
 from logeion.console.metrics import render_in_chunks
-from logeion.console.view import Metric
 
 
 def test_prometheus_reads_every_name_label_and_value() -> None:

@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from logeion.console.contains import has_text
+from logeion.admin_api.contains import has_text
+from logeion.admin_api.shapes import Found, Search, Shown
 from logeion.console.search import format_bytes_preview, search_records
-from logeion.console.shapes import Found, Search, Shown
 from logeion.log.reading.view import LogView
 from logeion.wire.records import Record, build_batch
 

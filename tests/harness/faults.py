@@ -13,7 +13,7 @@ from typing import NamedTuple
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from logeion.console.steering import Order, Verb
+from logeion.admin_api.steering import Order, Verb
 from logeion.testing.inject import inject_actor_fault, send_chaos_command
 from tests.harness.actors import Actor
 from tests.harness.cluster import Cluster

@@ -7,8 +7,8 @@ import pytest
 
 from logeion.actors.group_index import watch
 from logeion.actors.node.monitor.rebalances import SETTLED_MS, find_rebalance_loops
+from logeion.admin_api.shapes import Event
 from logeion.cli.generate import prometheus
-from logeion.console.shapes import Event
 from tests.harness.tools import require_tool
 from tests.progress.stories import HOUR, MINUTE, STORIES, Story, play
 

@@ -13,7 +13,7 @@ import logeion
 from logeion.actors.lanes.network_faults import flapping_and_loss_delay_s, injected_delay_s
 from logeion.actors.messages import Hello
 from logeion.actors.runtime.faults.host_faults import HostFaults
-from logeion.console.steering import Fault, Target
+from logeion.admin_api.steering import Fault, Target
 from tests.harness.raw_client import serves
 from tests.steering.conftest import eventually
 from tests.steering.test_health import get

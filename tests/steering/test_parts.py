@@ -20,12 +20,12 @@ from logeion.actors.lanes.taps import LEASE_S, Taps
 from logeion.actors.launch.options import Options, load_settings
 from logeion.actors.node.chaos import targets
 from logeion.actors.runtime.output.recent_log import RecentLog, redact_bytes
+from logeion.admin_api.steering import CHAOS_VERBS, ActorDetail, Fault, NodeTree, Target, Tree
 from logeion.cli.actors.tree_lines import format_tree_lines
 from logeion.cli.scenarios.file import read_scenario
 from logeion.cli.scenarios.report import Played, Seen, make_report
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.prompt import History
-from logeion.console.steering import CHAOS_VERBS, ActorDetail, Fault, NodeTree, Target, Tree
 from tests.harness.tools import ROOT
 
 

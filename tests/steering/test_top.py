@@ -2,8 +2,8 @@
 
 import re
 
+from logeion.admin_api.steering import Tree
 from logeion.cli.actors.top_lines import Top
-from logeion.console.steering import Tree
 
 NONE = {"total": 0}
 OVERVIEW = {

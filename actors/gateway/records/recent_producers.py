@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from logeion.console.producers import LISTED_MAX, RECENT_S
-from logeion.console.shapes import ProducerList, RecentProducer
+from logeion.admin_api.producers import LISTED_MAX, RECENT_S
+from logeion.admin_api.shapes import ProducerList, RecentProducer
 
 # The most producers of all topics together, and the most characters that are kept of a client id.
 KEPT_MAX: Final = 5_000

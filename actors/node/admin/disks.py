@@ -8,12 +8,12 @@ from typing import cast
 
 import msgspec
 
+from logeion.admin_api.access import Need
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.sizes import DESCRIBE_LOG_DIRS
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition, partitions_by_topic
-from logeion.console.access import Need
 from logeion.console.routes import Call
 from logeion.wire import apis
 from logeion.wire.errors import for_code

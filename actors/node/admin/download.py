@@ -9,12 +9,12 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
+from logeion.admin_api.shapes import Search
 from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.net.cluster import Cluster
 from logeion.client.record_lines import format_json_line
 from logeion.console.routes import Call, HttpError, Reply
 from logeion.console.search import Whole, may_match_filters, record_contains_text, schema_framed_parts, searchable_parts
-from logeion.console.shapes import Search
 
 from ...runtime.cluster.permissions import READ, TOPIC
 from ..monitor.queries import LAST, Filter, Number

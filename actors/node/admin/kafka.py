@@ -15,11 +15,11 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Meta
 
+from logeion.admin_api.access import Need
 from logeion.client.admin.group_lock import GroupHeldError
 from logeion.client.errors import ClientError
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.retries import retry_advice
-from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError
 from logeion.wire import errors
 

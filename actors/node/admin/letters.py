@@ -6,12 +6,12 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from logeion.admin_api.access import Need
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.letters import newest_dead_letters
 from logeion.client.admin.redrive import Redrive, Redriven, progress_group_id
 from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
 from logeion.client.net.cluster import Cluster
-from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError
 from logeion.console.search import decode_batch
 

@@ -11,8 +11,8 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from logeion.admin_api.steering import HOST_VERBS, LASTING, Fault, Target
 from logeion.console.routes import HttpError
-from logeion.console.steering import HOST_VERBS, LASTING, Fault, Target
 
 from ... import messages as m
 from ...lanes.lane import LaneError

@@ -7,8 +7,7 @@ import contextlib
 
 from msgspec.structs import replace
 
-from logeion.console.routes import HttpError
-from logeion.console.steering import (
+from logeion.admin_api.steering import (
     LASTING,
     ActorDetail,
     Chaos,
@@ -20,6 +19,7 @@ from logeion.console.steering import (
     Target,
     Tree,
 )
+from logeion.console.routes import HttpError
 from logeion.wire.errors import InvalidRequestError
 
 from ... import messages as m

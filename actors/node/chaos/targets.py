@@ -12,8 +12,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterable, Sequence
 
-from logeion.console.routes import HttpError
-from logeion.console.steering import (
+from logeion.admin_api.steering import (
     DESTROYING,
     HOST_VERBS,
     LASTING,
@@ -24,6 +23,7 @@ from logeion.console.steering import (
     Order,
     Target,
 )
+from logeion.console.routes import HttpError
 
 from ...kinds import OWN_PROCESS, WITH_REPLICA, ActorId, kind_of, kinds_with_placement
 from ...metadata.image import MetadataImage, PartitionChanged

@@ -8,8 +8,8 @@ import socket
 from pathlib import Path
 
 from logeion.addresses import canonical_host, is_loopback
+from logeion.admin_api.access import Guard, parse_host_header
 from logeion.console import tokens
-from logeion.console.access import Guard, parse_host_header
 from logeion.wire.errors import ConfigError
 
 from ...lanes.cluster_port import load_secret

@@ -8,7 +8,7 @@ from functools import partial
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.routes import BODY_MAX, Call, Route
 
 from ..monitor.schemas_api import SchemasApi

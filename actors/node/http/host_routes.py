@@ -6,7 +6,7 @@ import asyncio
 
 import msgspec
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.host_facts import collect_host_facts
 from logeion.console.routes import Call, Route
 

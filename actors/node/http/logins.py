@@ -13,7 +13,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from logeion.console.access import LOGIN, Caller, Need
+from logeion.admin_api.access import LOGIN, Caller, Need
 from logeion.console.logins import Attempts, Login, Logins
 from logeion.console.routes import Call, HttpError, Route
 from logeion.wire import scram

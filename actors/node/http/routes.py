@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from starlette.applications import Starlette
 
+from logeion.admin_api.access import Guard
 from logeion.console import files
-from logeion.console.access import Guard
 from logeion.console.app import create_app
 from logeion.console.steering_routes import build_actor_and_fault_routes
 

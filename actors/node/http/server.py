@@ -21,7 +21,7 @@ from .tls import HttpsAcceptor
 if TYPE_CHECKING:
     import uvicorn
 
-    from logeion.console.access import Guard
+    from logeion.admin_api.access import Guard
 
     from .connections import HttpConnection
     from .view import NodeView

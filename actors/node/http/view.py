@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from logeion.admin_api.view import ActorRow, ClusterRow, Metric
 from logeion.console.time_slices import map_in_time_slices
-from logeion.console.view import ActorRow, ClusterRow, Metric
 from logeion.wire.receipts import is_receipt_group
 
 from ...lanes.lane import LaneError

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 
 import msgspec
 
+from logeion.admin_api.view import ClusterRow, Metric, NodeRow, PartitionRow
 from logeion.console.metrics import format_partition_labels, make_labelled_metric, unlabelled_metric
-from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
 from ...metadata.image import MetadataImage, MetadataRecord, PartitionChanged
 

@@ -7,7 +7,7 @@ from itertools import chain
 
 from msgspec.structs import asdict
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, map_in_time_slices
 from logeion.progress.findings import (

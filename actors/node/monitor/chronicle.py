@@ -14,7 +14,7 @@ from typing import get_args
 
 import msgspec
 
-from logeion.console.shapes import Event, Level
+from logeion.admin_api.shapes import Event, Level
 
 from ... import messages as m
 from ...kinds import kind_of

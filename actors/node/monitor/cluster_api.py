@@ -10,10 +10,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
+from logeion.admin_api.view import ClusterRow, PartitionRow
 from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
-from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic

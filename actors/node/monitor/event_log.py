@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections import deque
 
-from logeion.console.shapes import Event
+from logeion.admin_api.shapes import Event
 
 from ...component import Component
 

@@ -6,9 +6,9 @@ import asyncio
 
 from msgspec.structs import asdict, replace
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
+from logeion.admin_api.shapes import Event, Level
 from logeion.console.routes import Call
-from logeion.console.shapes import Event, Level
 from logeion.console.time_slices import map_in_time_slices, wait_for_time_slice
 
 from ... import messages as m

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from logeion.console.shapes import Event
+from logeion.admin_api.shapes import Event
 
 # A group keeps this many events for as long as a quieter group has any.
 SPARED = 20

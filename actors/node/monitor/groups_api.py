@@ -13,7 +13,7 @@ from operator import attrgetter
 import msgspec
 from msgspec.structs import asdict, replace
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.labels import WORDS, add_labels, list_state_words
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.routes import Call, Route
 
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from msgspec.structs import asdict
 
 from logeion import host
-from logeion.console.steering import ActorDetail, Line, NodeTree
+from logeion.admin_api.steering import ActorDetail, Line, NodeTree
+from logeion.admin_api.view import ActorRow
 from logeion.console.time_slices import wait_for_time_slice
-from logeion.console.view import ActorRow
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError

@@ -6,10 +6,10 @@ import asyncio
 
 from msgspec.structs import asdict
 
+from logeion.admin_api.access import Need
+from logeion.admin_api.shapes import Search
 from logeion.console import jobs
-from logeion.console.access import Need
 from logeion.console.routes import Call, Route
-from logeion.console.shapes import Search
 from logeion.console.time_slices import Recent
 
 from ... import messages as m

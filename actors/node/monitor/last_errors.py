@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 
-from logeion.console.steering import Line
+from logeion.admin_api.steering import Line
 
 from ... import messages as m
 from ...messages.exit_codes import EXIT_IDLE, EXIT_LOST, EXIT_MOVED

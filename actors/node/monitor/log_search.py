@@ -8,8 +8,8 @@ from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 
+from logeion.admin_api.shapes import Found, Search
 from logeion.console.search import BUDGET, search_records
-from logeion.console.shapes import Found, Search
 from logeion.log.formats.txn_index import Ended
 from logeion.log.reading.view import ByteRange, LogView
 from logeion.wire.batch import BatchHeader

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from logeion import host
+from logeion.admin_api.view import Metric, Sample
 from logeion.console.metrics import (
     format_labels,
     format_partition_labels,
@@ -18,7 +19,6 @@ from logeion.console.metrics import (
     unlabelled_metric,
 )
 from logeion.console.time_slices import wait_for_time_slice
-from logeion.console.view import Metric, Sample
 
 from ... import messages as m
 from ...kinds import KINDS, ActorId, kind_of

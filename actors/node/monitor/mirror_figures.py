@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
+from logeion.admin_api.view import Metric
 from logeion.console.metrics import make_labelled_metric, one_label_metric
-from logeion.console.view import Metric
 from logeion.wire import mirrors
 from logeion.wire.copies import MARK
 from logeion.wire.mirrors import MirrorDescription, PartitionStatus

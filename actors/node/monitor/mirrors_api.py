@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import asdict
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 from logeion.wire.mirrors import MirrorDescription

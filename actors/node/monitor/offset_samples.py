@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from logeion.admin_api.view import Metric, Sample
 from logeion.console.metrics import format_partition_labels, make_labelled_metric, quote_label_value, unlabelled_metric
-from logeion.console.view import Metric, Sample
 from logeion.progress.figures import GROUP_FIGURES, QUEUE_FIGURES, Figure
 from logeion.progress.verdict import Verdict
 

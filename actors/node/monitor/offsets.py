@@ -14,8 +14,8 @@ from itertools import starmap
 
 from msgspec.structs import replace
 
-from logeion.console.producers import merge_producer_lists
-from logeion.console.shapes import ProducerList
+from logeion.admin_api.producers import merge_producer_lists
+from logeion.admin_api.shapes import ProducerList
 from logeion.console.time_slices import Recent
 
 from ... import messages as m

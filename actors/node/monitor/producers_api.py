@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from logeion.console.access import Need
-from logeion.console.producers import merge_producer_lists
+from logeion.admin_api.access import Need
+from logeion.admin_api.producers import merge_producer_lists
+from logeion.admin_api.shapes import ProducerList
 from logeion.console.routes import Call, Route
-from logeion.console.shapes import ProducerList
 
 from ... import messages as m
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, TOPIC

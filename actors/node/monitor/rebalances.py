@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from logeion.console.shapes import Event
+from logeion.admin_api.shapes import Event
 from logeion.progress.facts import COMMAND_CLIENT
 from logeion.progress.findings import Finding, build_command_args
 from logeion.progress.states import ATTEMPTS

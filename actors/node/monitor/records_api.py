@@ -10,10 +10,10 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
+from logeion.admin_api.shapes import Found, Search
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.search import Whole
-from logeion.console.shapes import Found, Search
 
 from ... import messages as m
 from ...lanes.lane import LaneError

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from logeion.console.view import ActorRow
+from logeion.admin_api.view import ActorRow
 
 from ...kinds import KINDS, kind_of
 from ...messages import ActorEntry

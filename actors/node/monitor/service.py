@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from logeion.console.shapes import Found
+from logeion.admin_api.shapes import Found
 from logeion.wire.errors import InvalidRequestError, LogeionError
 
 from ... import messages as m

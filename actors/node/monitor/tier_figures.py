@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from logeion.admin_api.view import Metric
 from logeion.console.metrics import format_partition_labels, make_labelled_metric, one_label_metric, unlabelled_metric
-from logeion.console.view import Metric
 from logeion.wire.apis import DescribeTiersResponse
 
 from ... import messages as m

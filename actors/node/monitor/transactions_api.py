@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from itertools import compress
 
-from logeion.console.access import Need
+from logeion.admin_api.access import Need
 from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from logeion.console.access import Caller, Need
+from logeion.admin_api.access import Caller, Need
+from logeion.admin_api.shapes import Event
 from logeion.console.jobs import ORDERS_PREFIX
 from logeion.console.routes import Call, HttpError
-from logeion.console.shapes import Event
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 
 from ...runtime.cluster.permissions import (

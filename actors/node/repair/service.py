@@ -6,8 +6,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 
+from logeion.admin_api.view import Metric
 from logeion.console.metrics import unlabelled_metric
-from logeion.console.view import Metric
 from logeion.log.checks.at_rest import LogAtRest
 from logeion.log.checks.scrub import read_intact_batches
 from logeion.log.checks.survey import Survey

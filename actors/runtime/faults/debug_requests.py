@@ -6,7 +6,7 @@ import logging
 from collections import Counter
 from typing import NoReturn, Protocol
 
-from logeion.console.steering import HOST_VERBS, Fault, Target
+from logeion.admin_api.steering import HOST_VERBS, Fault, Target
 from logeion.wire.errors import InvalidRequestError
 
 from ... import messages as m

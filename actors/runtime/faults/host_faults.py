@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from logeion.console.steering import DESTROYING, Fault
+from logeion.admin_api.steering import DESTROYING, Fault
 
 from ..files.large_files import LargeFiles
 from ..loop.clock import clock

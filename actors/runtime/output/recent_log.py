@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from logeion.console.steering import Line
+from logeion.admin_api.steering import Line
 
 from ...messages import ErrorLogged
 from ..loop.actor_loop import current_actor

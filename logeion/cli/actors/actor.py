@@ -5,13 +5,13 @@ from __future__ import annotations
 import click
 import msgspec
 
+from logeion.admin_api.steering import ActorDetail, Lines, Order
 from logeion.cli.actors import actor_lines
 from logeion.cli.kit.common import connection_options, format_size, output_option, print_json, yes_option
 from logeion.cli.kit.steering import AnyNode, confirm_and_execute
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import Duration, format_duration
 from logeion.cli.lifecycle.commands import move
-from logeion.console.steering import ActorDetail, Lines, Order
 
 PATH, LOG = "/api/actor", "/api/actor/log"
 _id_argument = click.argument("actor", metavar="ID")

@@ -11,6 +11,7 @@ from datetime import datetime
 import click
 import msgspec
 
+from logeion.admin_api.steering import Line, Lines
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import (
@@ -20,7 +21,6 @@ from logeion.cli.kit.terminal import (
     print_json_text,
     translate_stdout_errors,
 )
-from logeion.console.steering import Line, Lines
 
 POLL_S = 0.25
 # The number of polls between two searches for the actor on all nodes.

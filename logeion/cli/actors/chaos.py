@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from logeion.admin_api.steering import DESTROYING, Order, Verb
 from logeion.cli.kit.common import (
     FAILED,
     OK,
@@ -22,7 +23,6 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.steering import AnyNode, confirm_and_execute
 from logeion.cli.kit.units import Duration
-from logeion.console.steering import DESTROYING, Order, Verb
 
 PATH = "/api/chaos"
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
+from logeion.admin_api.steering import Tree
 from logeion.cli.actors.tree import fetch_programs
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options
 from logeion.cli.kit.hints import given_connection_flags
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.cli.kit.units import Duration
-from logeion.console.steering import Tree
 
 # The rows of one request, and how many groups and actors a node is asked for.
 PAGE, MOST = 1000, 100

@@ -11,13 +11,13 @@ from typing import Any, NamedTuple
 import msgspec
 from rich.text import Text
 
+from logeion.admin_api.steering import NodeTree, Tree
 from logeion.cli.actors.tree_lines import format_actor_problems, format_fault_lines, state_cell
 from logeion.cli.kit.common import format_count, format_size
 from logeion.cli.kit.findings import format_findings
 from logeion.cli.kit.screen import Picture, align_columns, escaped_text_cell
 from logeion.console.jobs import Figures, Job
 from logeion.console.labels import Reader, label_reader
-from logeion.console.steering import NodeTree, Tree
 from logeion.progress.findings import Finding
 from logeion.progress.verdict import format_age
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED

@@ -6,11 +6,11 @@ from itertools import islice
 
 import click
 
+from logeion.admin_api.steering import Lines
 from logeion.cli.actors.actor_lines import follow_lines, print_line
 from logeion.cli.kit.common import connection_options, output_option
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import print_err
-from logeion.console.steering import Lines
 
 PATH = "/api/actor/trace"
 

@@ -8,11 +8,11 @@ import click
 import msgspec
 from msgspec.structs import replace
 
+from logeion.admin_api.steering import ACTORS_MAX, NodeTree, Tree
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options, output_option, print_json
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.console.jobs import Job, Jobs
-from logeion.console.steering import ACTORS_MAX, NodeTree, Tree
 
 # How many actors in workers a terminal shows for each node.
 SHOWN = 30

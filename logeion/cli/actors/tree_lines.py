@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from rich.text import Text
 
+from logeion.admin_api.steering import ActorDetail, Fault, NodeTree, Tree
 from logeion.cli.kit.common import format_count, format_size
 from logeion.cli.kit.screen import align_columns, escaped_text_cell
 from logeion.cli.kit.units import format_duration
 from logeion.console.jobs import Job, RunnerStatus
-from logeion.console.steering import ActorDetail, Fault, NodeTree, Tree
 
 HEADS = ("ACTOR", "STATE", ">EPOCH", ">RESTARTS", ">WAITING", ">MEMORY")
 # The width of all columns but the first, and the least width of the first.

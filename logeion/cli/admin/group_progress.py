@@ -11,12 +11,12 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from logeion.admin_api.shapes import Event
 from logeion.cli.admin.lag import Row
 from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
-from logeion.console.shapes import Event
 from logeion.progress.facts import Member
 from logeion.progress.verdict import (
     NO_HISTORY,

@@ -27,9 +27,9 @@ def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """
     import msgspec
 
+    from logeion.admin_api.shapes import ProducerList
     from logeion.cli.kit.names import require_topic
     from logeion.cli.kit.steering import AnyNode
-    from logeion.console.shapes import ProducerList
 
     run_with_cluster_client(bootstrap, timeout_s, lambda cluster: require_topic(cluster, name))
     listed = AnyNode(bootstrap, timeout_s).get_from_upgraded_node("/api/topic/producers", ProducerList, name=name)

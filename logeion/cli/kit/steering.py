@@ -8,10 +8,10 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from logeion.admin_api.steering import Fault, Order
 from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import NOT_FOUND, CliError, confirm_or_abort, print_json, print_target_cluster
 from logeion.cli.kit.terminal import escape_to_single_line, print_out
-from logeion.console.steering import Fault, Order
 
 T = TypeVar("T")
 

@@ -9,13 +9,13 @@ import sys
 
 import click
 
+from logeion.admin_api.steering import NodeOrder
 from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.departures import retry_if_broker_leaves
 from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
-from logeion.console.steering import NodeOrder
 from logeion.errors import LogeionError
 
 

@@ -9,7 +9,7 @@ import click
 import msgspec
 from msgspec import Meta
 
-from logeion.console.steering import CHAOS_VERBS, DelayMs, Factor, JumpMs, Order, Percent, Seconds, Verb
+from logeion.admin_api.steering import CHAOS_VERBS, DelayMs, Factor, JumpMs, Order, Percent, Seconds, Verb
 
 FILE_MAX = 1024 * 1024
 

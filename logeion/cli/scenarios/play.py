@@ -10,11 +10,11 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 import logeion
+from logeion.admin_api.steering import Fault, Order
 from logeion.cli.kit import profiles
 from logeion.cli.kit.common import CliError, as_cli_error
 from logeion.cli.kit.terminal import print_err
 from logeion.client.blocking.client import Client
-from logeion.console.steering import Fault, Order
 from logeion.errors import LogeionError
 
 from .file import Scenario, ScenarioStep

@@ -7,6 +7,7 @@ import time
 
 import click
 
+from logeion.admin_api.steering import Tree
 from logeion.cli.kit import profiles
 from logeion.cli.kit.common import CliError, format_count, run_with_cluster_client
 from logeion.cli.kit.registry import run_with_registry
@@ -14,7 +15,6 @@ from logeion.cli.kit.steering import AnyNode
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.net.cluster import Cluster
-from logeion.console.steering import Tree
 
 from .session import Session
 

@@ -13,7 +13,7 @@ from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.node.monitor.events_api import list_events
 from logeion.actors.node.monitor.rebalances import LINES, PERIOD_MS, format_rebalance
 from logeion.actors.runtime.cluster.permissions import EVERYTHING
-from logeion.console.shapes import Event
+from logeion.admin_api.shapes import Event
 
 from .test_machine import TOPIC_ID, Driver, beat, subscription
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.gateway.records.recent_producers import CLIENT_ID_MAX, KEPT_MAX, RecentProducers
-from logeion.console.producers import LISTED_MAX, RECENT_S, merge_producer_lists
+from logeion.admin_api.producers import LISTED_MAX, RECENT_S, merge_producer_lists
 
 
 def write(producers: RecentProducers, client_id: str, now: float, topic: str = "t", records: int = 5) -> None:

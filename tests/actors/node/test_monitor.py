@@ -19,8 +19,8 @@ from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
 from logeion.actors.node.monitor.measured import Totals, event_metrics, partition_log_metrics
 from logeion.actors.node.monitor.peers import Peers
+from logeion.admin_api.shapes import Event
 from logeion.console.metrics import render_in_chunks
-from logeion.console.shapes import Event
 from tests.harness.metadata_records import partition_record
 
 STATE = partition_record("t", 0, [1, 2])

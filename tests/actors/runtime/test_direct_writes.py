@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors.runtime.faults.host_faults import HostFaults
 from logeion.actors.runtime.files.large_files import LargeFiles
-from logeion.console.steering import Fault
+from logeion.admin_api.steering import Fault
 from logeion.wire.errors import StorageError
 from tests.log.world import append, open_log, records_of
 
