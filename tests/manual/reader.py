@@ -45,7 +45,7 @@ class Reader:
             "TMPDIR": str(home),
             "PATH": f"{home}/bin:{TRINO.parent}:/usr/bin:/bin",
             "LANG": "C.UTF-8",
-            "LOGEION_NODE__GATEWAYS": "1",  # the README's tree is that of a machine with few cores
+            "LOGEION_NODE__GATEWAYS": "1",  # the same processes on every machine
             "PIP_NO_INDEX": "1",
             "PIP_FIND_LINKS": str(WHEELS),
             "PIP_COMPILE": "0",
