@@ -57,10 +57,8 @@ class HandlerTasks:
             error = task.exception()
         except asyncio.CancelledError as cancellation:
             error = cancellation
-        if (
-            error is None and entry in self._cancelled
-        ):  # it has caught the cancellation, maybe in the middle of its work
-            error = asyncio.CancelledError()
+        if error is None and entry in self._cancelled:
+            error = asyncio.CancelledError()  # it has caught the cancellation, maybe in the middle of its work
         if isinstance(error, Exception):
             self._failure = error
         self._connections.close_broken(None)

@@ -632,7 +632,7 @@ class Subscriber(Generic[K, V]):
     @property
     def commits_current(self) -> bool:
         """Internal: whether a ``commit`` by this caller includes the records that the program is working on."""
-        return self._life.rules.commits_current and not self.in_callback
+        return self._life.rules.commits_current and not self.in_callback and self._dispatcher is None
 
     @property
     def in_callback(self) -> bool:
@@ -642,8 +642,8 @@ class Subscriber(Generic[K, V]):
     async def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
-        In a rebalance callback, and once ``close`` has begun, it commits only the finished records. Raises KafkaError
-        if the coordinator refuses the commit, and ClosedError after ``close``.
+        In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records.
+        Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
         """
         self.closing.raise_if_closed()
         if self.commits_current:

@@ -369,8 +369,8 @@ class Consumer(Generic[K, V], Collectable):
     def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
-        In a rebalance callback, and once ``close`` has begun, it commits only the finished records. Raises KafkaError
-        if the coordinator refuses the commit, and ClosedError after ``close``.
+        In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records.
+        Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
         """
         self._background.run_and_wait(self._core.commit())
 

@@ -7,6 +7,7 @@ import contextlib
 import contextvars
 import functools
 import logging
+import os
 from collections import defaultdict
 from typing import Any
 from unittest import mock
@@ -24,6 +25,7 @@ from logeion.client.topics import DecodeError, Topic, raw_topic
 from logeion.wire import apis
 from logeion.wire.errors import (
     ConfigError,
+    GroupAuthorizationFailedError,
     LogeionError,
     RebalanceInProgressError,
     TopicAuthorizationFailedError,
@@ -348,13 +350,54 @@ async def test_the_runner_hears_of_a_handler_that_outlasts_its_cancellation_and_
             with pytest.raises(DeadlineError):
                 await records.run(handle, concurrency=10)
             text = "the handler of a[0] offset 0 runs past max_poll_interval_ms (2000)"
-            assert report.mock_calls == [mock.call(text, 15.0), mock.call().alive()]
+            assert report.mock_calls[2:4] == [mock.call(text, 15.0), mock.call().alive()]
+            assert report.return_value.close.call_count == 1  # that of the oldest handler
             with pytest.raises(ConfigError, match="offset 0 still runs"):
                 await records.run(handle, concurrency=10)
             free.set()
-            await until(lambda: report.return_value.close.called)
+            await until(lambda: report.return_value.close.call_count == 2)
         await records.run(handle, concurrency=10)
     assert broker.committed == {A: 1}
+
+
+@on_a_fake_clock
+async def test_the_runner_hears_of_the_oldest_handler_for_as_long_as_it_runs():
+    broker, work, lines = Broker(), Work({(0, 1): 5.0, (0, 2): 10.0}), []
+    broker.add("abcd")
+    with (
+        mock.patch.dict(os.environ, {instance.INSTANCE: "job.here.0", instance.PROGRESS: "pipe"}),
+        mock.patch.object(instance, "write_progress_line", lambda _, line: lines.append(line)),
+    ):
+        async with broker.consume(group_id=None, until="end") as records:
+            await records.run(work, concurrency=10)
+    assert [line for line in lines if "handler" in line] == [
+        f"{word} the handler of a[0] offset {offset}\n" for offset in (1, 2) for word in ("alive 315.000", "done")
+    ]
+
+
+@pytest.mark.parametrize("settings", [{}, {"until": "end"}], ids=str)
+@on_a_fake_clock
+async def test_a_fatal_error_of_the_group_ends_run_while_records_wait(settings):
+    broker, work = Broker(), Work(default_s=2.0)
+    broker.add("aaa")
+    async with broker.consume(**settings) as records:
+        clock.call_later(1.0, broker.codes.update, {HEARTBEAT: [GroupAuthorizationFailedError.code]})
+        with pytest.raises(GroupAuthorizationFailedError):
+            await records.run(work, concurrency=10)
+    assert work.ended[0] == [0] and clock.now() < 3
+
+
+@on_a_fake_clock
+async def test_the_commit_of_a_batch_from_before_run_finishes_no_record_of_run():
+    broker, work = Broker(), Work({(0, 1): LONG_S})
+    broker.add("abc")
+    async with broker.consume(enable_auto_commit=False) as records:
+        batch = await records.batch()
+        await records.seek(A, 0)
+        async with running(records, work):
+            await until(lambda: work.ended[0] == [0, 2])
+            await batch.commit()
+            assert broker.committed == {A: 1}
 
 
 @on_a_fake_clock
@@ -529,6 +572,29 @@ async def test_resume_from_another_task_wakes_a_read_that_waits_while_records_ar
         await pass_time(1)
         await records.resume()
         await until(read.done, 0.1)
+
+
+@on_a_fake_clock
+async def test_paused_partitions_that_fill_the_buffer_do_not_stop_a_loop():
+    broker = Broker()
+    broker.add("a", value=bytes(10_000))
+    async with broker.consume(buffer_bytes=5000) as records:
+        await until(lambda: records.reader.positions and records.reader.at(A).batches)
+        await records.pause(A)
+        broker.add("b", B)
+        async with asyncio.timeout(1):
+            assert (await anext(aiter(records))).partition == 1
+
+
+@on_a_fake_clock
+async def test_a_warning_names_a_stuck_key_while_the_member_commits_in_another_backlog(caplog):
+    """The broker then takes the partition to be waiting for its turn."""
+    broker, work = Broker(), Work({(0, 0): LONG_S}, default_s=1.0)
+    broker.add("aa")
+    broker.add("b" * 100, B)
+    async with running(broker.consume(), work):
+        await until(lambda: caplog.messages, 65)
+        assert "a[0] offset 0" in caplog.text and 50 < broker.committed[B] < 100
 
 
 @on_a_fake_clock

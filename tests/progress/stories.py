@@ -533,6 +533,7 @@ def a_consumer_falls_behind(story):
     story.join()
     story.run(HOUR, read=(4, 4))
     assert story.findings[0].title == "Group g is 36 min behind, and falls further behind"
+    assert "records.run(handler, concurrency=N)" in story.findings[0].detail
 
 
 @expects("at_risk falling_behind", "GroupAtRisk")

@@ -183,6 +183,26 @@ def test_a_job_past_its_timeout_counts_as_hung_until_it_ends(broker, client, tmp
             program.kill()
 
 
+HANDLER_HANGS_ONCE = """
+import pathlib, time, logeion
+def handle(record):
+    if not (begun := pathlib.Path("begun")).exists():
+        begun.touch()
+        time.sleep(3600)
+    pathlib.Path("done").touch()
+with logeion.connect() as client, client.consume("keyed", group="keyed", auto_offset_reset="earliest") as records:
+    records.run(handle, concurrency=2)
+"""
+
+
+@pytest.mark.release
+def test_the_runner_restarts_a_consumer_whose_handler_hangs_in_run_and_names_the_record(broker, client, tmp_path):
+    client.producer().send("keyed", b"x", partition=0).result()
+    with running_job(tmp_path, broker.bootstrap, "keyed", python(HANDLER_HANGS_ONCE), "--hung-after=4s") as runner:
+        until((tmp_path / "done").exists, READY_S, runner.log_tail)
+        assert "no progress for 4 s (the handler of keyed[0] offset 0)" in runner.log_tail()
+
+
 HANGS_ONCE = """
 import pathlib, time, logeion
 def work(job):
