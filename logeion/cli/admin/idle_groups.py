@@ -40,7 +40,10 @@ def delete_idle_groups(yes: bool, output: str, bootstrap: str, timeout_s: float)
     results: dict[str, CliError | None] = {}
     if names:
         some = ", ".join(map(repr, names[:NAMES_SHOWN])) + ", …" * (len(names) > NAMES_SHOWN)
-        question = f"Delete {format_count(len(names), 'idle group')} ({some}) and all committed positions?"
+        question = (
+            "A group is idle after seven days without a member or a commit, so that of a monthly job may be idle too. "
+            f"Delete {format_count(len(names), 'idle group')} ({some}) and all committed positions?"
+        )
         confirm_or_abort(question, yes, unattended=False)
         results = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: delete_if_idle(cluster, names))
     failed = [error for error in results.values() if error is not None]
