@@ -6,7 +6,6 @@ import asyncio
 
 from logeion.admin_api.view import ActorRow, ClusterRow, Metric
 from logeion.console.time_slices import map_in_time_slices
-from logeion.wire.receipts import is_receipt_group
 
 from ...lanes.lane import LaneError
 from ...messages import DescribeQuorum, QuorumDescribed
@@ -16,7 +15,13 @@ from ..machine.figures import build_cluster_summary, cluster_metrics, node_metri
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag_reasons
 from ..monitor.mirror_figures import describe_all_mirrors, mirror_metrics
-from ..monitor.offset_samples import offset_metrics, progress_metrics, queue_metrics, queue_progress_metrics
+from ..monitor.offset_samples import (
+    groups_to_assess,
+    offset_metrics,
+    progress_metrics,
+    queue_metrics,
+    queue_progress_metrics,
+)
 from ..monitor.service import Monitor
 from ..monitor.tier_figures import gather_tiering_reports, tier_metrics
 from ..monitor.verdicts import assess_group_progress, assess_queue_progress
@@ -81,9 +86,8 @@ class NodeView:
             gather_tiering_reports(self.monitor.peers),
         )
         image = self._state.image
-        groups = (group for group in offsets.groups_to_detail() if not is_receipt_group(group.group))
         verdicts = await map_in_time_slices(
-            lambda group: (group.group, assess_group_progress(image, offsets, group)), groups
+            lambda group: (group.group, assess_group_progress(image, offsets, group)), groups_to_assess(offsets)
         )
         found = offset_metrics(image, offsets) + progress_metrics(verdicts) + queue_metrics(image, backlogs)
         queues = await map_in_time_slices(

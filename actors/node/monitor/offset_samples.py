@@ -13,6 +13,7 @@ from logeion.admin_api.view import Metric, Sample
 from logeion.console.metrics import format_partition_labels, make_labelled_metric, quote_label_value, unlabelled_metric
 from logeion.progress.figures import GROUP_FIGURES, QUEUE_FIGURES, Figure
 from logeion.progress.verdict import Verdict
+from logeion.wire.receipts import is_receipt_group
 
 from ...messages import GroupPositions, QueueEntry
 from ...metadata.image import MetadataImage
@@ -42,6 +43,13 @@ def _groups_to_scrape(groups: list[GroupPositions]) -> list[GroupPositions]:
         else:
             omitted.add(group.group)
     return [group for group in groups if group.group not in omitted]
+
+
+def groups_to_assess(offsets: Offsets) -> list[GroupPositions]:
+    """The groups whose verdicts a scrape has. A watched group keeps them, because alerts need them."""
+    scraped = {group.group for group in _groups_to_scrape(offsets.groups)}
+    detailed = (group for group in offsets.groups_to_detail() if not is_receipt_group(group.group))
+    return [group for group in detailed if group.histories or group.group in scraped]
 
 
 def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:

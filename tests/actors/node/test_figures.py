@@ -136,6 +136,7 @@ def test_a_scrape_limits_the_offsets_of_groups_without_members(monkeypatch: pyte
     page = values("".join(render_in_chunks(offset_metrics(world(), Offsets(groups=groups, left_out=10)))))
     shown = {name.split(".")[1] for name in page if name.startswith("kafka_consumergroup")}
     assert shown == {"live", "stopped", "run-3"} and page["logeion_consumergroups_left_out"] == 12
+    assert {group.group for group in offset_samples.groups_to_assess(Offsets(groups=groups))} == shown
 
 
 def test_the_clusters_metrics_have_kafka_exporters_names() -> None:
