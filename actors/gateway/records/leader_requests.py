@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import OffsetNotAvailableError, RequestTimedOutError, UnknownTopicOrPartitionError, for_code
 
+from ...backoff import Backoff
 from ...lanes.lane import LaneError
 from ...messages import CheckTrim, LogTrimmed, Message
 from ...metadata.image import PartitionChanged, Topic
@@ -20,6 +21,8 @@ from .partitions import Partitions
 # away must not delay every later request, and with it the other partitions of that request.
 WATERMARK_S = 10.0
 ASK_AGAIN_S = 0.05
+# The first pause in the wait for the followers of a trim, and its growth up to ``ASK_AGAIN_S``.
+TRIM_AGAIN_S, TRIM_GROWTH = 0.001, 1.5
 
 
 def require_local_leader(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
@@ -85,10 +88,11 @@ async def await_replicated_trim(
     def make(epoch: int) -> CheckTrim:
         return CheckTrim(epoch=epoch, offset=offset)
 
+    pauses = Backoff(TRIM_AGAIN_S, ASK_AGAIN_S, TRIM_GROWTH)
     while not (await call_partition_leader(partitions, topic_id, partition, make, LogTrimmed, deadline)).replicated:
         if deadline.remaining_s <= ASK_AGAIN_S:
             raise RequestTimedOutError("the leader has deleted the records, but not all in-sync replicas have yet")
-        await asyncio.sleep(ASK_AGAIN_S)
+        await asyncio.sleep(pauses.next_delay_s())
 
 
 def watermark_wait_deadline(deadline: Deadline) -> Deadline:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.records import leader_requests
 from logeion.actors.gateway.records.admin import delete_records
 from logeion.actors.gateway.records.list_offsets import list_offsets
@@ -71,6 +73,24 @@ def test_delete_records_waits_for_the_followers(lagging: int, timeout_ms: int, e
     assert (row.error_code, row.low_watermark) == expected
     assert asked[:2] == [m.TrimLog(epoch=3, offset=-1), m.CheckTrim(epoch=3, offset=42)]
     assert row.error_code or len(asked) == lagging + 1
+
+
+def test_delete_records_asks_soon_for_quick_followers_and_seldom_for_slow_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Tools and streams trim one partition after another, so each pause adds up."""
+
+    async def note_pause(seconds: float) -> None:
+        pauses.append(seconds)
+
+    async def check_trim(*_: object) -> m.LogTrimmed:
+        return m.LogTrimmed(low_watermark=42, replicated=len(pauses) == 20)
+
+    async def await_trim() -> None:
+        await leader_requests.await_replicated_trim(Mock(call_partition_leader=check_trim), "", 0, 42, Deadline(60))
+
+    pauses: list[float] = []
+    monkeypatch.setattr(asyncio, "sleep", note_pause)
+    asyncio.run(await_trim())
+    assert sum(pauses[:3]) < 0.01 and pauses[-1] == leader_requests.ASK_AGAIN_S
 
 
 def test_a_leader_without_its_followers_delays_requests_once_in_each_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
