@@ -477,6 +477,7 @@ class FollowerService:
         self.log.clear_and_start_at(offset)
 
     def _reset_stale_log(self, offset: int) -> None:
+        offset = max(offset, self.log.start_offset)  # a trim or retention may have run while this job waited
         log.info("%s begins anew at %d: its compacted log may have missed tombstones", self.name, offset)
         self.log.clear_and_start_at(offset)
 

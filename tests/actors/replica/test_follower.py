@@ -9,12 +9,14 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors.lanes.lane import RefusedError, dial
 from logeion.actors.messages import DescribeLog, LogDescribed, Ping, Pong, TrimLog
 from logeion.actors.settings.sections import ReplicaSection
 from logeion.log.disk.files import Files
 from logeion.wire.errors import StorageError
+from logeion.wire.records import Record, build_batch
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
 from tests.harness.error_codes import Code
@@ -391,3 +393,35 @@ async def test_a_trim_that_waits_through_a_truncation_spares_the_new_records(wor
     follower.upkeep.queue_trim(*trim.call_args.args)
     await until(lambda: not follower.upkeep.jobs.has_jobs)
     assert follower.log.start_offset == 0
+
+
+@running
+async def test_a_compacted_log_that_begins_anew_keeps_a_start_that_moves_meanwhile(world: World) -> None:
+    """F11. The start lies within a batch, and above the leader's start and its first epoch."""
+    world.configs["cleanup.policy"] = "compact,delete"
+
+    def keyed(first: int) -> bytes:
+        return bytes(build_batch([Record(n, 1_000, b"%d" % (first + n), b"value", []) for n in range(3)]))
+
+    await world.lead(1, isr=[1])
+    await world.append(keyed(0))
+    world.kill_leader()
+    leader = await world.lead(1)
+    await world.append(keyed(3))
+    world.directory(2).parent.mkdir()
+    earlier = world.opened(2)
+    earlier.append_fetched(world.bytes_of(1), now_ms=world.system.now_ms())
+    earlier.advance_high_watermark(6)
+    earlier.close()
+    await world.append(keyed(6))
+    with patch.object(world, "slice", return_value=replace(world.slice(2), adding=True)):
+        follower = world.follow(2)
+    with patch.object(follower.upkeep.jobs, "queue_job") as reset:
+        await until(lambda: reset.called)
+    follower.upkeep.queue_trim(4, lambda result: result(), lambda: True)
+    await until(lambda: not follower.upkeep.jobs.has_jobs)
+    follower.upkeep.jobs.queue_job(*reset.call_args.args, **reset.call_args.kwargs)
+    await until(lambda: 2 in world.isr)
+    assert (leader.log.start_offset, follower.log.start_offset, follower.machine.log_start) == (0, 4, 4)
+    assert world.bytes_of(2) == world.bytes_of(1)[len(keyed(0)) :]
+    assert follower.log.leader_epoch_cache.entries == [(2, 4)]
