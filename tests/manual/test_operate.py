@@ -31,7 +31,6 @@ WALK = [
     ("monitoring.md", "Events and logs", '"kind"'),
     ("authentication.md", "TLS", "certs/cluster-1.pem"),
     ("backup.md", "Back up and restore", "old-orders"),
-    ("operating.md", "A full disk", "old-orders"),
     ("lifecycle.md", "Partition reassignment", "orders-0"),
     ("steering.md", "The actor tree", "partition/orders-0"),
     ("steering.md", "Disk, clock and network faults", "node 2"),

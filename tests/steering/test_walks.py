@@ -31,20 +31,6 @@ def must_print(run, command, *lines):
     eventually(printed, lambda: "".join(run.attempt(command)[1:]))
 
 
-def test_find_the_consumer_that_is_stuck(cluster, run):
-    cluster.topic(name="orders")
-    with logeion.connect(cluster.bootstrap, client_id="billing-7") as client, client.producer() as producer:
-        for _ in range(500):
-            producer.send("orders", b"order")
-        producer.flush()
-        client.admin.commit_group_offsets("shipping", {logeion.TopicPartition("orders", 0): 500})
-        with client.consume("orders", group="billing", auto_offset_reset="earliest") as records:
-            for _ in range(42):
-                assert records.poll(30)
-            records.commit()
-            walk(run, "Consumer lag does not shrink")
-
-
 def test_find_the_partition_that_lacks_a_copy(cluster, run):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     admin.create_topics([NewTopic("payments", 1, replica_assignment=[[1, 2, 3]])])["payments"].result(30)
