@@ -84,5 +84,6 @@ def test_prometheus_answers_the_queries(bootstrap: str, topic: str, tmp_path: Pa
         assert not without_data(evaluate, QUERIES.splitlines())
 
 
-def test_the_page_names_each_metric() -> None:
-    assert not [metric.name for metric in telemetry.METRICS if f"`{metric.name}`" not in PAGE]
+def test_the_reference_names_each_metric() -> None:
+    page = (Path(__file__).parents[2] / "docs/reference/client-metrics.md").read_text(encoding="utf-8")
+    assert not [metric.name for metric in telemetry.METRICS if f"`{metric.name}`" not in page]
