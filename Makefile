@@ -122,7 +122,7 @@ reference: install ## write docs/reference again, from the code
 	$(PY) -m docs.tools.reference
 
 .PHONY: figures
-figures: install ## write the tables and the plot of the documents from bench/results, and mark the results of other source
+figures: install ## write the tables and the plot of the documents from bench/results
 	$(PY) -m bench.figures
 
 .PHONY: blocking-admin
@@ -321,7 +321,7 @@ bench-micro: install ## the pytest-benchmark suite: the wire codec and the log, 
 ##@ Releases
 
 .PHONY: release-check
-release-check: compile figures ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix containers dist"
+release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix containers dist"
 	$(PY) -m tests.release $(PARTS)
 
 .PHONY: record-release
@@ -335,7 +335,6 @@ record-release: install ## store this commit's public names and samples of its d
 
 .PHONY: dist
 dist: install .tools/release/.installed ## replace dist/ by the sdist, the plain wheel and a manylinux wheel, checked by twine
-	$(PY) -m bench.figures --check
 	$(PY) .ci/dist.py
 
 .PHONY: dist-check

@@ -5,17 +5,14 @@ from __future__ import annotations
 import copy
 import os
 import re
-import shutil
 import subprocess
-import sys
 from unittest.mock import Mock
 
 import pytest
 
 from bench import __main__ as steps
 from bench import ordinary
-from bench.figures import __main__ as make_figures
-from bench.figures import pages, plot, speed, staleness, text
+from bench.figures import pages, plot, speed, text
 from bench.harness import report, results
 from bench.harness.results import Origin, Result
 from bench.micro.clients.process import MeasurementError
@@ -23,19 +20,18 @@ from bench.micro.clients.shapes import CPU, SHAPES
 from tests.harness.tools import ROOT
 
 PUBLISHED = results.read(results.PUBLISHED)
-MARKED = staleness.read_marked()
 MACHINE = {"cpu": "Z80", "cores": 2, "memory_gib": 4, "python": "3.11"}
 START = results.STEPS["start"]
 
 
 @pytest.mark.parametrize("page", pages.PAGES, ids=lambda page: page.name)
 def test_the_tables_are_those_of_the_results(page):
-    assert page.read_text() == pages.filled(page.read_text(), MARKED), "run `make figures`"
+    assert page.read_text() == pages.filled(page.read_text(), PUBLISHED), "run `make figures`"
 
 
 def test_the_plot_is_that_of_the_results():
-    assert plot.FILE.exists() == bool(plot.panels(MARKED)), "run `make figures`"
-    assert not plot.FILE.exists() or plot.stamp(MARKED) in plot.FILE.read_text(), "run `make figures`"
+    assert plot.FILE.exists() == bool(plot.panels(PUBLISHED)), "run `make figures`"
+    assert not plot.FILE.exists() or plot.stamp(PUBLISHED) in plot.FILE.read_text(), "run `make figures`"
 
 
 def test_each_step_has_a_table_and_each_table_is_shown_once():
@@ -45,7 +41,7 @@ def test_each_step_has_a_table_and_each_table_is_shown_once():
 
 
 def test_each_kept_result_is_shown_and_names_a_commit():
-    for path in set(results.PUBLISHED.iterdir()) - {results.PUBLISHED / staleness.FILE_NAME}:
+    for path in results.PUBLISHED.iterdir():
         assert path.suffix == ".json", path
         result = PUBLISHED[path.stem]
         assert any(result.origin.commit in pages.block(name, {path.stem: result}) for name in pages.TABLES), path
@@ -61,10 +57,10 @@ def test_each_benchmark_that_is_named_exists():
     assert [path for path in paths if not path.is_dir() and not path.with_suffix(".py").exists()] == []
 
 
-def three_nodes(*flaws: str | None) -> dict[str, Result]:
+def one_node(*flaws: str | None) -> dict[str, Result]:
     rounds = [{"p50 ms": ms, "acked": 1, "flaw": flaw} for ms, flaw in zip((90.0, 10.0, 20.0), flaws, strict=True)]
     origin = Origin("", "abc1234", "compiled", "", MACHINE)
-    return {"ordinary-3": Result(origin, {"rounds": 3}, {"2000": {"kafka": rounds}})}
+    return {"ordinary-1": Result(origin, {"rounds": 3}, {"2000": {"kafka": rounds}})}
 
 
 @pytest.mark.parametrize(
@@ -76,7 +72,7 @@ def three_nodes(*flaws: str | None) -> dict[str, Result]:
     ],
 )
 def test_a_table_has_its_origin_and_the_median_and_hides_no_bad_round(flaws, cell):
-    page = pages.filled("above\n<!-- figures: headline -->\nstale\n<!-- /figures -->\nbelow", three_nodes(*flaws))
+    page = pages.filled("above\n<!-- figures: headline -->\nstale\n<!-- /figures -->\nbelow", one_node(*flaws))
     assert f"median latency, ms | {cell} |" in page
     assert "`make bench` at commit abc1234." in page and "The machine: Z80" in page
     assert page.startswith("above\n") and page.endswith("\nbelow") and "stale" not in page
@@ -105,18 +101,15 @@ def test_the_clients_table_has_medians_with_ranges_and_keeps_cpu_and_elapsed_tim
 @pytest.mark.parametrize(
     ("turn", "cell"), [({"acked": 1, "flaw": "slow"}, "overloaded"), ({"flaw": "the clients hang"}, "failed")]
 )
-def test_the_readme_has_the_cloud_disk_and_the_clients_with_the_commit_of_each(turn, cell):
-    good = dict.fromkeys(ordinary.FIGURES, 20.0) | {"IOPS": 300.0, "flaw": None}
-    disk = {ordinary.CLOUD_LOAD: {"logeion-ack": [turn], "kafka": [good]}}
-    sends = {"logeion": [{CPU: 11.0}], "confluent-kafka": [{CPU: 4.0}]}
+def test_the_readme_shows_a_failed_load_and_a_cold_kafka_and_each_commit(turn, cell):
+    good = dict.fromkeys(ordinary.FIGURES, 20.0) | {"flaw": None}
     first, second = (Origin("", commit, "compiled", "", MACHINE) for commit in ("abc1234", "def5678"))
     found = {
-        "cloud-disk": Result(first, {"rounds": 1}, disk),
-        "clients": Result(second, {"rounds": 1, "clients": list(sends)}, {"send": sends}),
+        "ordinary-1": Result(first, {"rounds": 1}, {"2000": {"logeion-ack": [turn], "kafka": [good]}}),
+        "failover": Result(second, {"rounds": 1}, {"kafka": [{"pause s": 9.0}]}),
     }
     readme = pages.block("headline", found).replace("\n", " ")
-    assert all(f"IOPS | {cell} | 300 |" in shown for shown in (readme, pages.block("cloud-disk", found)))
-    assert "| Logeion, plain | confluent-kafka |" in readme and "| sending | 11 | 4.0 |" in readme
+    assert f"median latency, ms | {cell} | 20 |" in readme
     assert "abc1234 and def5678" in readme and "still took up to 20 %" in readme
 
 
@@ -139,7 +132,7 @@ def test_a_load_at_which_kafka_was_not_warm_shows_below_the_table():
 
 @pytest.mark.second_tier
 def test_a_plot_is_stamped_with_its_data(tmp_path):
-    drawn, other = three_nodes(None, None, None), three_nodes("slow", None, None)
+    drawn, other = one_node(None, None, None), one_node("slow", None, None)
     plot.draw(drawn, tmp_path / "plot.svg")
     assert [plot.stamp(found) in (tmp_path / "plot.svg").read_text() for found in (drawn, other)] == [True, False]
 
@@ -209,53 +202,6 @@ def test_make_bench_refuses_at_once_what_it_would_not_publish(checkout, monkeypa
     assert "unset LOGEION_NODE__GATEWAYS" in steps.obstacle([])
     (checkout / "code.py").write_text("edited")
     assert "differs from its commit" in steps.obstacle([])
-
-
-@pytest.fixture
-def compared_checkout(checkout):
-    """A repository with product source, a result of that source, and the stored comparison."""
-    for folder in ("client", "docs", "tests"):
-        (checkout / folder).mkdir()
-    (checkout / "client/code.py").touch()
-    commit_all(checkout)
-    results.save_step("start", results.begin(START), {}, "new")
-    staleness.store_comparison(results.read(results.PUBLISHED))
-    return checkout
-
-
-def is_start_marked() -> bool:
-    return staleness.read_marked()["start"].origin.commit.endswith(text.STALE)
-
-
-@pytest.mark.second_tier
-@pytest.mark.parametrize("state", ["uncommitted", "committed", "no history"])
-@pytest.mark.parametrize("file", ["client/code.py", "client/new.js", "client/README.md", "docs/a.py", "tests/a.py"])
-def test_only_other_product_source_needs_a_mark_before_a_release(compared_checkout, monkeypatch, file, state):
-    stale = file in ("client/code.py", "client/new.js")
-    (compared_checkout / file).write_text("edited")
-    if state == "committed":
-        commit_all(compared_checkout)
-    elif state == "no history":
-        shutil.rmtree(compared_checkout / ".git")
-    assert not is_start_marked(), "an edit alone must not change the tables"
-    monkeypatch.setattr(sys, "argv", ["figures", "--check"])
-    if stale:
-        with pytest.raises(SystemExit, match="run `make figures`"):
-            make_figures.main()
-    if state != "no history":
-        (results.PUBLISHED / staleness.FILE_NAME).unlink()
-    staleness.store_comparison(results.read(results.PUBLISHED))
-    assert is_start_marked() == stale
-    make_figures.main()
-
-
-@pytest.mark.parametrize("name", PUBLISHED)
-def test_each_table_that_shows_a_stale_result_marks_it(name):
-    found, commit = {name: PUBLISHED[name]}, PUBLISHED[name].origin.commit
-    for table in pages.TABLES:
-        current, stale = (pages.block(table, staleness.mark_stale(found, commits)) for commits in ([commit], []))
-        assert text.STALE not in current
-        assert (commit in current) == (commit + text.STALE in stale) == stale.endswith(text.STALE_NOTE)
 
 
 def test_a_target_without_a_result_says_so():

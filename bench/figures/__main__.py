@@ -4,25 +4,19 @@ from __future__ import annotations
 
 import argparse
 
-from bench.figures import pages, plot, staleness
+from bench.figures import pages, plot
 from bench.harness import results
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--trials", action="store_true", help="only print the tables of build/trials")
-    parser.add_argument("--check", action="store_true", help="only fail if a result of other source has no mark")
     options = parser.parse_args()
-    if options.check:
-        if commits := ", ".join(sorted(staleness.find_missing_marks())):
-            raise SystemExit(f"the source has changed since the results of {commits}: run `make figures` to mark them")
-        return
     if options.trials:
         found = results.read(results.TRIALS)
         print(*(f"{name}\n\n{pages.block(name, found)}" for name in pages.TABLES), sep="\n\n")
         return
-    staleness.store_comparison(results.read(results.PUBLISHED))
-    found = staleness.read_marked()
+    found = results.read(results.PUBLISHED)
     for page in pages.PAGES:
         page.write_text(pages.filled(page.read_text(), found))
     plot.draw(found, plot.FILE)

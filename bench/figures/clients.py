@@ -4,32 +4,14 @@ from __future__ import annotations
 
 from statistics import median
 
-from bench.figures.text import Results, caption, copy_mark, distinct, number, table
+from bench.figures.text import Results, caption, distinct, number, table
 from bench.micro.clients.shapes import COMPILED, CPU, PLAIN, SHAPES
 
 NAMES = {PLAIN: "Logeion, plain", COMPILED: "Logeion, compiled"}
-# The README's shapes.
-HEADLINE = {
-    "for": "reading one by one",
-    "batches": "reading in batches",
-    "send": "sending",
-    "result": "sending, and waiting for each acknowledgement",
-}
 
 
 def cell(values: list[float]) -> str:
     return f"{number(median(values))} ({number(min(values))} to {number(max(values))})" if values else "-"
-
-
-def headline(found: Results) -> list[str]:
-    """The README's rows. They have their own head, because their columns are clients."""
-    if (result := found.get("clients")) is None:
-        return []
-    columns, rows = result.parameters["clients"], []
-    for name, title in HEADLINE.items():
-        values = ([turn[CPU] for turn in result.figures.get(name, {}).get(client, [])] for client in columns)
-        rows.append([title + copy_mark(result), *(number(median(each)) if each else "-" for each in values)])
-    return [table([f"Python clients: {CPU}", *(NAMES.get(client, client) for client in columns)], rows)]
 
 
 def clients(found: Results) -> list[str]:

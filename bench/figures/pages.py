@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 
 from bench.figures import clients, faults, speed
-from bench.figures.text import STALE, STALE_NOTE, Results
+from bench.figures.text import Results
 from tests.harness.tools import ROOT
 
 PAGES = [ROOT / "README.md", ROOT / "docs/internals/performance.md", ROOT / "docs/internals/reliability.md"]
@@ -18,8 +18,7 @@ BLOCK = re.compile(r"<!-- figures: (\S+) -->(?:(?!<!-- figures).)*?<!-- /figures
 def block(name: str, found: Results) -> str:
     if name not in TABLES:
         raise ValueError(f"no such table: {name}; the tables are {', '.join(TABLES)}")
-    text = "\n\n".join(TABLES[name](found)) or "No result is published."
-    return f"{text}\n\n{STALE_NOTE}" if STALE in text else text
+    return "\n\n".join(TABLES[name](found)) or "No result is published."
 
 
 def filled(page: str, found: Results) -> str:

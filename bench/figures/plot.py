@@ -1,4 +1,4 @@
-"""Draws the README's figures as bars, with a dot for each round."""
+"""Draws the main figures as bars, with a dot for each round."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import zlib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from bench.figures.speed import HEADLINE, SYSTEMS, measured
-from bench.figures.text import STALE, STALE_NOTE, Results, distinct
+from bench.figures.speed import MAIN, SYSTEMS, measured
+from bench.figures.text import Results, distinct
 from tests.harness.tools import ROOT
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ def panels(found: Results) -> dict[str, Panel]:
             for system, title in SYSTEMS.items()
             if figure.rounds(found, system)
         }
-        for figure in measured(HEADLINE, found)
+        for figure in measured(MAIN, found)
     }
 
 
@@ -67,7 +67,7 @@ def draw(found: Results, path: Path) -> None:
         path.unlink(missing_ok=True)
         return
     rows = (len(shown) + 1) // 2
-    commits = distinct(found[figure.step].origin.commit for figure in measured(HEADLINE, found))
+    commits = distinct(found[figure.step].origin.commit for figure in measured(MAIN, found))
     with matplotlib.rc_context(STYLE):
         sheet = Figure(figsize=(10, 0.3 + 1.4 * rows), layout="constrained")
         for place, (title, panel) in enumerate(shown.items(), 1):
@@ -75,6 +75,5 @@ def draw(found: Results, path: Path) -> None:
             axes.set_title(title, x=-0.55, loc="left", size=9, weight="bold")
             bars(axes, panel)
         legend = "A bar and its number are the median, a dot is one round."
-        note = f"\n{STALE_NOTE}" if STALE in commits else ""
-        sheet.supxlabel(f"{legend} make bench at commit {commits}.{note}", size=8)
+        sheet.supxlabel(f"{legend} make bench at commit {commits}.", size=8)
         sheet.savefig(path, metadata={"Date": None, "Creator": None, "Description": stamp(found)})

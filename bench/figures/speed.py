@@ -7,8 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from bench.figures import clients
-from bench.figures.text import Results, caption, copy_mark, describe_machines, distinct, number, table
+from bench.figures.text import Results, caption, describe_machines, distinct, number, table
 from bench.harness.highest_rate import P99_MS
 from bench.harness.results import STEPS, Result
 from bench.perf_tools import LOADS as PERF_LOADS
@@ -49,8 +48,7 @@ class Figure(NamedTuple):
     load: str = ""
 
     def label(self, found: Results) -> str:
-        result = found[self.step]
-        return (self.title.format(**result.parameters) or self.name) + copy_mark(result)
+        return self.title.format(**found[self.step].parameters) or self.name
 
     def rounds(self, found: Results, case: str) -> list[dict[str, Any]]:
         figures = found[self.step].figures
@@ -73,7 +71,8 @@ class Figure(NamedTuple):
         return number(statistics.median(values)) + some
 
 
-HEADLINE = [
+# The plot's figures.
+MAIN = [
     Figure("ordinary-1", "p50 ms", "2,000 records/s: median latency, ms", "2000"),
     Figure("ordinary-1", "p50 ms", "10,000 records/s: median latency, ms", "10000"),
     Figure("ordinary-3", "p50 ms", "three nodes, 2,000 records/s: median latency, ms", "2000"),
@@ -100,6 +99,13 @@ def highest(step: str) -> Figure:
     return Figure(step, "records/s", f"highest rate with a p99 under {P99_MS} ms: records/s", "highest")
 
 
+# The README's rows. Its columns are the default settings of each system.
+HEADLINE = [
+    *MAIN[:2],
+    highest("ordinary-1"),
+    *(figure for figure in MAIN if figure.step in ("start", "failover")),
+]
+DEFAULTS = {system: SYSTEMS[system] for system in ("plain-ack", "logeion-ack", "kafka")}
 FIGURES = [
     *at_rates("ordinary-1", 2000, 10000),
     *(Figure("ordinary-1", name, f"waiting: {name}", "waiting") for name in ("records/s", "CPU µs a record")),
@@ -116,7 +122,7 @@ FIGURES = [
     ),
     Figure("compaction", "produce µs", "producing to a compacted topic: CPU µs a record"),
     Figure("compaction", "compaction µs", "compaction of {records:,} records: CPU µs a record"),
-    *(figure for figure in HEADLINE if figure.step in ("start", "failover")),
+    *(figure for figure in MAIN if figure.step in ("start", "failover")),
     Figure("partitions", "created s", "creation of {partitions:,} partitions, s"),
     Figure("partitions", "MiB", "idle: memory, MiB"),
     Figure("partitions", "idle CPU %", "idle: % of a core"),
@@ -199,28 +205,17 @@ def of_step(step: str, found: Results) -> list[str]:
 def headline(found: Results) -> list[str]:
     if not (figures := measured(HEADLINE, found)):
         return []
-    results, shown = [found[figure.step] for figure in figures], medians(figures, SYSTEMS, found)
-    notes = [
-        "All nodes and clients share one machine. A row is of one node unless it says three.",
-        method(*results),
-        "A dash means not measured.",
-    ]
+    results, shown = [found[figure.step] for figure in figures], medians(figures, DEFAULTS, found)
+    notes = [method(*results), *describe_machines(results)]
     notes += [f'"{OVERLOADED.title()}": the system did not carry the whole load.'] * (OVERLOADED in shown)
     if (share := max(jit_shares(figures, found), default=0)) >= COLD_JIT_PERCENT:
         notes.append(f"Kafka's JIT compiler still took up to {share:.0f} % of its CPU time, which favours Logeion.")
-    if of_clients := clients.headline(found):
-        results.append(found["clients"])
-        notes.append(f"The clients have {found['clients'].parameters['rounds']} rounds, all against Logeion.")
-    return [
-        shown,
-        *of_clients,
-        caption(results, *notes, command="make bench", name_build=False),
-        *describe_machines(results),
-    ]
+    notes.append("[Performance](docs/internals/performance.md) has the method, and more figures.")
+    return [shown, caption(results, *notes, command="make bench", name_build=False)]
 
 
 def plot(found: Results) -> list[str]:
-    return ["![The main figures, with each round](../images/beside-kafka.svg)"] if measured(HEADLINE, found) else []
+    return ["![The main figures, with each round](../images/beside-kafka.svg)"] if measured(MAIN, found) else []
 
 
 def list_machines(found: Results) -> list[str]:

@@ -8,9 +8,6 @@ from collections.abc import Iterable, Sequence
 from bench.harness.results import Result
 
 Results = dict[str, Result]
-# Follows the commit of a stale result.
-STALE = "†"
-STALE_NOTE = f"{STALE} The product's code has changed since this commit."
 
 
 def number(value: float) -> str:
@@ -34,21 +31,10 @@ def wrap(*sentences: str) -> str:
     return textwrap.fill(" ".join(sentences), 120, break_on_hyphens=False)
 
 
-def copy_mark(result: Result) -> str:
-    """The mark of a stale result, for a row that does not show its commit."""
-    return f" {STALE}" if result.origin.commit.endswith(STALE) else ""
-
-
 def describe_machines(results: Iterable[Result]) -> list[str]:
-    """One sentence, or a list with the commits that each machine has run."""
-    commits: dict[str, set[str]] = {}
-    for result in results:
-        machine = "{cpu}, {cores} cores, {memory_gib} GiB, Python {python}".format(**result.origin.machine)
-        commits.setdefault(machine, set()).add(result.origin.commit.removesuffix(STALE))
-    if len(commits) <= 1:
-        return [f"The machine: {machine}." for machine in commits]
-    lines = (f"- {machine}: {', '.join(sorted(ran))}" for machine, ran in commits.items())
-    return ["The machines, and the commits that each has run:", "\n".join(lines)]
+    form = "{cpu}, {cores} cores, {memory_gib} GiB, Python {python}"
+    machines = sorted({form.format(**result.origin.machine) for result in results})
+    return [wrap(f"The machine{'s' * (len(machines) > 1)}: {'; '.join(machines)}.")] if machines else []
 
 
 def caption(results: Sequence[Result], *sentences: str, command: str = "", name_build: bool = True) -> str:
