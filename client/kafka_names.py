@@ -37,9 +37,9 @@ FROM_JKS = (
     "only PEM and PKCS12 are read; "
     "`keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12` converts a Java store"
 )
-# A comment, which matches with an empty name, or an option. A # begins a comment only after the entry.
+# A whole comment, which matches with an empty name; the start of a comment that has no end; or an option.
 _OPTION = re.compile(
-    r"(?://|;\s*#)[^\n]*|/\*.*?(?:\*/|\Z)"
+    r";\s*(?:#|/[/*]).*|(?://|#)[^\n]*\n|/\*.*?(?:\*/|\Z)|(//|#)"
     r"""|\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""",
     re.DOTALL,
 )
@@ -101,7 +101,14 @@ def _translate_cipher_suites(text: str) -> dict[str, str]:
 
 def _parse_jaas_config(text: str) -> dict[str, str]:
     """User and password. Another option, such as ``tokenauth``, becomes a setting that this client does not know."""
-    options = {name: re.sub(r"\\(.)", r"\1", "".join(value)) for name, *value in _OPTION.findall(text)}
+    options: dict[str, str] = {}
+    # A properties file joins the entry's lines, so a comment loses its end. Options after it replace none before it.
+    before_comment: dict[str, str] | None = None
+    for comment, name, *value in _OPTION.findall(text):
+        if comment and before_comment is None:
+            before_comment = dict(options)
+        options[name] = re.sub(r"\\(.)", r"\1", "".join(value))
+    options |= before_comment or {}
     return {
         f"sasl.plain.{name}" if name in ("username", "password") else f"{JAAS}.{name}": value
         for name, value in options.items()

@@ -61,6 +61,14 @@ def test_any_quoted_password_of_a_jaas_entry_is_read(password):
         ('// it\'s not password="old"\n password="new";', "new"),
         ('password="a//b/*c;#d";', "a//b/*c;#d"),
         ("password=a//b;", "a//b"),
+        ('password="new";\n# password="old"\n# password="older"', "new"),
+        ('password="new"\n# password="old"\n;', "new"),
+        ('password="new"; /* a */ // tokenauth=true', "new"),
+        # The lines of a properties file, after they were joined.
+        ('password="new" # password="old" ;', "new"),
+        ('password="new" // was password="old" // password="older" ;', "new"),
+        ('// password="old" password="new";', "new"),
+        ('# password="old" password="new";', "new"),
     ],
 )
 def test_a_comment_in_a_jaas_entry_is_left_out(options, password):
