@@ -61,7 +61,13 @@ def test_a_users_file_gives_no_empty_password_and_is_never_quoted(data: bytes) -
         assert "hidden" not in str(error)
 
 
-@pytest.mark.parametrize("password", ['"hidden"', "'hidden'", "hidden # old", '"hidden"# old', "hid#den", 'hid"den"'])
+@pytest.mark.parametrize(
+    "password",
+    [
+        *('"hidden"', "'hidden'", '"hidden";', "hidden # old", '"hidden"# old', "hidden ;old", "# hidden"),
+        *("hid#den", 'hid"den"', "#hid", "hid;den"),
+    ],
+)
 def test_quotes_or_a_comment_stay_in_the_password_with_a_warning(password: str, caplog: Any) -> None:
     assert parse_users(f"# users\nann = {password}".encode(), "users") == {"ann": password}
     assert ("line 2" in caplog.text) == ("hidden" in password) and "hid" not in caplog.text

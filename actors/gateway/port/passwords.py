@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 log: logging.Logger = logging.getLogger(__name__)
 
-_QUOTES_OR_COMMENT = re.compile(r"""^(["']).*\1$|["'\s](#|//|; )""")
+_QUOTES_OR_COMMENT = re.compile(r"""^(["']).*\1|^#\s|["'\s](#|//|/\*)|\s;""")
 # The command imports this module before it forks, so all Gateways of a node have one key. Otherwise a salt that differs
 # between two connections would show that its user is unknown.
 _SALT_KEY = secrets.token_bytes(32)
