@@ -73,6 +73,7 @@ class Totals:
         self._earlier: deque[tuple[int, Sums]] = deque(maxlen=_LEVELS)  # rows and sums at the last totals
         self._previous: list[str] = []
         self._sparse = set(unnamed)  # the columns where data has empty cells
+        self._dashed: set[int] = set()  # the columns where data has dashes
 
     def add_data_row(self, cells: list[str]) -> None:
         """Takes a row of data, while ``summing``."""
@@ -81,6 +82,8 @@ class Totals:
         for at, cell in enumerate(cells):
             if not cell:
                 self._sparse.add(at)
+            elif not cell.strip(_DASHES):
+                self._dashed.add(at)
             for mark, value in _numbers_by_decimal_mark(cell).items():
                 self._sums[at, mark] = self._sums.get((at, mark), 0) + value
         if not self._expected and self._rows >= SUMMED_ROWS:
@@ -93,20 +96,23 @@ class Totals:
 
     def classify_row(self, cells: list[str]) -> tuple[Verdict, str] | None:
         """The verdict and the label. None if nothing points to a total."""
-        # Dashes stand for empty cells in a total, but data has them too. So the sums decide.
+        # Dashes stand for empty cells in a total, but data has them too. So the rows above and their sums decide.
         blanked = [cell if cell.strip(_DASHES) else "" for cell in cells]
-        if blanked != cells and (row := self._parse_labelled_row(blanked)) and self._has_sums(row):
+        if blanked != cells and (row := self._parse_labelled_row(blanked)) and self._has_sums(row, cells):
             found = self._classify_labelled_row(row)
             if found and found[0] is Verdict.TOTAL:
                 return found
         row = self._parse_labelled_row(cells)
         return None if row is None else self._classify_labelled_row(row)
 
-    def _has_sums(self, row: _LabelledRow) -> bool:
-        """Whether figures of the row equal the sums above, hardly by chance."""
-        matches = self._find_matching_sums(row.figures, 0.02 if self._expected else 1e-9)
+    def _has_sums(self, row: _LabelledRow, cells: list[str]) -> bool:
+        """Whether figures of the row equal the sums above, hardly by chance. ``cells`` still have their dashes."""
+        is_like_data = all(at in self._dashed or cell == cells[at] for at, cell in row.others.items())
+        matches = self._find_matching_sums(row.figures, 0.02 if self._expected and not is_like_data else 1e-9)
         if any(rows > 1 and abs(value) >= _TELLING for rows, value in matches):
             return True
+        if is_like_data:
+            return False
         has_text = any(cell and at not in row.figures for at, cell in row.others.items())
         enough = self._expected or len(matches) == len(row.figures)
         return enough and not has_text and any(value for _, value in matches)

@@ -177,6 +177,7 @@ def test_a_guessed_encoding_gets_a_note():
         "a,n,p,t\nx,15,$2,Short\nTotal,15,--,--\n",
         "a,n,p\nx,10,2\ny,5,3\nAccount Total,15,\u2014\n",
         "a,n,p\nShell,10,-\nTotal,5,-\n",
+        "a,n,p\nx,10,--\ny,5,3\nTotal,15,--\n",
         pytest.param("a,n,c\n" + "x,0.01,EUR\n" * 1500 + "Total,15.00,EUR\n", id="long"),
     ],
 )
@@ -221,6 +222,9 @@ def test_what_would_be_misread_is_refused(text, options, said):
         ("a,b\nx,'+49\n", {}, "'+49", "with the apostrophe"),
         ("a,b,c\nx,y,1\nTotal,Paris,5\n", {}, "5", "may be a total"),
         ("a,year,b,c\nShell,2030,-,1\nTotal,2030,-,5\n", {}, "5", "may be a total"),
+        ("a,c,b\nShell,-,5\nTotal,-,5\n", {}, "5", "may be a total"),
+        ("a,n,c,b\nShell,51,-,3\nTotal,5,-,3\n", {"totals": "skip"}, "3", "may be a total"),
+        ("a,c,b\nShell,-,50\nAral,x,50\nTotal Wine,-,101\n", {"totals": "skip"}, "101", "may be a total"),
         ('a\tb\n1\t"Hose\n2\tTap\n\n3\t3/4"\n4\tPipe\n', {}, "Pipe", "--no-quotes reads one by one: row 2"),
         ('a\tb\n1\t"Hose\n2\t3/4"\n', {"no_quotes": True}, '3/4"', ""),
         ('a,b,c\n1,"Main St\nRome, Italy",x\n', {}, "x", ""),
