@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from .config import Config
 from .kafka_variables import (
+    ANONYMOUS,
     RULES_VERSION,
     SUPER_USERS,
     find_security_variables,
@@ -88,7 +89,8 @@ def list_security_warnings(config: Config) -> list[str]:
         for each in config.listeners.all_listeners()
         if not each.uses_sasl and each.client_auth != "required"
     ]
-    if not names or not ports or (config.acls.enabled and not config.acls.allow_if_no_acl):
+    acls = config.acls
+    if not names or not ports or (acls.enabled and not acls.allow_if_no_acl and ANONYMOUS not in acls.super_users):
         return []
     return [
         f"node {config.node.id} admits everybody at port {', '.join(ports)}: the image cannot translate the security "

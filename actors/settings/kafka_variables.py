@@ -111,7 +111,7 @@ def find_permissive_authorizer_vars(environment: Mapping[str, str]) -> list[str]
 
 def allows_if_no_acl(environment: Mapping[str, str]) -> bool:
     """Whether Kafka's authorizer would allow everything that has no ACL."""
-    return [text.lower() for text in _read_list_setting(environment, _ALLOWS)] == ["true"]
+    return environment.get(variable_names_by_setting(environment).get(_ALLOWS, ""), "").strip().lower() == "true"
 
 
 def find_security_variables(environment: Mapping[str, str]) -> list[str]:

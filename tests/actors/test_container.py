@@ -393,6 +393,15 @@ def test_an_authorizer_that_could_lock_clients_out_stays_off(start, changes):
     assert loaded.config.acls.enabled is False and "KAFKA_AUTHORIZER_CLASS_NAME" in loaded.warnings[-1]
 
 
+def test_a_node_that_makes_everybody_a_super_user_warns_of_kafkas_lost_logins(start, volume, monkeypatch):
+    given = {"KAFKA_LISTENERS": "SASL_SSL://:9095", "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
+    for name, text in (AUTHORIZER | given).items():
+        monkeypatch.setenv(name, text)
+    config = start(OWN, LOGEION_ACLS__ALLOW_IF_NO_ACL="false").config
+    mark_directory_for_kafka_vars(volume)
+    assert "admits everybody" in str(container.list_security_warnings(config))
+
+
 def test_the_limits_of_transactions_groups_and_messages_apply_below_our_own(start):
     loaded = start(
         OWN,
