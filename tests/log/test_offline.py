@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from click.testing import CliRunner, Result
 
 from logeion.cli.main import cli as root
 from logeion.log.checks.verify import verify_log_directory
+from logeion.wire.errors import StorageError
 from tests.log.world import append, open_log
 
 
@@ -127,14 +129,16 @@ def test_a_cut_is_accepted_only_where_a_sync_failed(directory: Path) -> None:
 
 
 def test_an_accepted_cut_ends_at_the_last_synced_offset(tmp_path: Path) -> None:
-    directory = tmp_path / "orders-0"
+    directory = tmp_path / "my orders-0"
     log = open_log(None, directory)
     log.become_leader(1)
     for _ in range(5):
         append(log, b"a", b"b")
     log.close()
     (directory / "storage-failed").write_bytes(b'{"cause":"EIO","synced_end":6,"boot_id":"x","version":0}')
-    result = _run("accept-cut", str(directory), "--yes")
+    with pytest.raises(StorageError) as refusal:
+        open_log(None, directory)
+    result = _run(*shlex.split(str(refusal.value).partition("logeion log ")[2]), "--yes")
     assert result.exit_code == 0, result.output
     assert result.stdout == f"the log in {directory} now ends at offset 6\n"
     again = open_log(None, directory)

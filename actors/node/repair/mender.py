@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from functools import partial
 
 from logeion.log.checks import held
@@ -72,7 +73,8 @@ class Mender:
             if gone:
                 return (
                     f"{store.directory}: {held.GONE}: start the other replicas, stop this node and copy the directory "
-                    f"from another replica, or give all records up: logeion log accept-loss {store.directory}"
+                    "from another replica, or give all records up: "
+                    f"logeion log accept-loss {shlex.quote(store.directory)}"
                 )
             if not await run(directory_matches_topic_id, copy):
                 await run(
@@ -97,7 +99,8 @@ class Mender:
                 places = "; ".join(f"{directory}/{damage}" for damage in left[:NAMED])
                 return (
                     f"{places}; no replica that answers has these damaged records: start the other replicas, "
-                    f"restore the file from a backup, or give the records up: logeion log accept-loss {directory}"
+                    "restore the file from a backup, or give the records up: "
+                    f"logeion log accept-loss {shlex.quote(directory)}"
                 )
         return f"{copy.store.directory} is damaged again after each repair: replace the disk"
 

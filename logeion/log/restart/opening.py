@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import NamedTuple
 
 from logeion.wire.errors import MalformedError, StorageError
@@ -47,7 +48,7 @@ def recover_log(
         raise StorageError(
             f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the newest records may not "
             "be on the device; replace the replica, or give up these records: "
-            f"logeion log accept-cut {store.directory}",
+            f"logeion log accept-cut {shlex.quote(store.directory)}",
             path,
         )
     _check_topic_id(store, topic_id)
@@ -215,7 +216,8 @@ def _check_topic_id(store: Store, topic_id: str | None) -> None:
     try:
         found = checkpoints.decode_topic_id(data)
     except MalformedError as error:
-        hint = f"if the log is this topic's, stop the node and run: logeion log accept-loss {store.directory}"
+        command = f"logeion log accept-loss {shlex.quote(store.directory)}"
+        hint = f"if the log is this topic's, stop the node and run: {command}"
         raise StorageError(f"{path}: {error}; the topic id of this log is unknown; {hint}", path) from None
     if topic_id is not None and found != topic_id:
         raise StorageError(f"{store.directory} belongs to topic id {found}, not to {topic_id} (KIP-516)", path)
