@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -306,6 +307,16 @@ for size in (10, 20_000):
     assert small == "True function function"
     # After an edit of another module, only the decoder is up to date.
     assert large == "True builtin_function_or_method function" or (builds.incompatibility_reason() and large == small)
+
+
+def test_mypyc_sees_each_package_that_a_compiled_module_imports():
+    """Else its types would silently be Any, and an edit there would leave old constants in the compiled code."""
+    seen = {
+        path.relative_to(builds.PACKAGE).parts[0].removesuffix(".py") for path in builds.source_files(builds.PACKAGE)
+    }
+    for module in builds.compiled_module_names():
+        source = (ROOT / f"{module.replace('.', '/')}.py").read_text()
+        assert set(re.findall(r"from logeion\.(\w+)", source)) <= seen, module
 
 
 def test_developers_have_the_mypyc_that_builds():

@@ -30,7 +30,7 @@ DECODER, ENCODER = CLIENT_MODULES = "logeion.wire.record_decoder", "logeion.wire
 SUFFIX: str = EXTENSION_SUFFIXES[0]
 NEWEST_PYTHON = (3, 14)
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
-_SEEN = ("actors", "builds", "console", "host", "log", "wire")
+_SEEN = ("actors", "admin_api", "builds", "console", "host", "log", "wire")
 
 
 class BuildError(Exception):
