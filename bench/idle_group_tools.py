@@ -1,7 +1,8 @@
 """Measures what idle groups of eight offsets cost Kafka's tool for groups, a backup and a mirror.
 
 `python -m bench.idle_group_tools` fails if the tool times out, if a live group's commit reaches the mirror late, or if
-a cost grows faster than the groups. The logs are written directly, also that of the standby. It needs Kafka's tools.
+a cost grows faster than the groups. The logs are written directly. The standby has all groups but the last 1,000, which
+the mirror must copy. It needs Kafka's tools.
 """
 
 from __future__ import annotations
@@ -37,9 +38,10 @@ WITHIN_S = 600.0
 # Each further group may cost this much more than the first ones, because measurements vary. So may a commit's delay.
 SPREAD = 1.5
 COMMITS = 3
+UNCOPIED = 1_000
 FIRST = logeion.TopicPartition("orders", 0)
 COLUMNS = ["idle groups", "describe all, s", "its CPU at the node, ms a group", "backup's CPU, ms a group"]
-COLUMNS += ["commit without them, s", "commit while they are compared, s", "commit afterwards, s"]
+COLUMNS += ["commit without them, s", "commit while they are compared and copied, s", "commit afterwards, s"]
 
 
 class Figures(NamedTuple):
@@ -135,7 +137,7 @@ def measure(groups: int, baseline: str | None) -> tuple[Figures, float | None]:
 
         # The mirror compares the groups by name. So the copy of the last one shows that it has compared all.
         names = sorted(str(uuid.uuid4()) for _ in range(groups))
-        store_groups(standby, names[:-1], days=0)
+        store_groups(standby, names[:-UNCOPIED], days=0)
         store_groups(source, names, days=30)
         baseline_ms = None
         if baseline:

@@ -325,8 +325,9 @@ class Sync:
             memory.renewed = {each.group: memory.renewed[each.group] for each in groups if each.group in memory.renewed}
         memory.queues = {name: known for name, known in memory.queues.items() if name in listed}
         self.reading = {}
-        # A round reports the findings about the idle groups that differ.
-        names = [] if final else [*idle.list_some_behind(), *idle.take_next(loop.time())]
+        # A round reports the findings about the idle groups that differ. The later portions come between rounds.
+        names = [] if final else idle.list_some_behind()
+        names += idle.take_next(loop.time()) if begins else []
         await self._sync_listed_groups(_as_idle_listings(names) | listed, copies, final)
 
     async def _sync_next_idle_groups(self) -> None:
