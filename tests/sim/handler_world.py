@@ -36,12 +36,14 @@ KEYS = [b"hot", b"hot", b"hot", b"b", b"c", None]
 WINDOWS = [(4, 1), (8, 2), (2000, 100), (6, 3), (2000, 3), (3, 2), (12, 5), (2000, 1), (5, 5), (9, 1), (2, 1)]
 LIMIT_S, OUTAGE_S = 30.0, 10.0
 FAULTS = ["slow", "fail", "hang", "cancel", "outage", "retention"]
+REMOVED = "lost its partitions|will be read again|was closed, and"
 # The warnings that each fault explains.
 WARNINGS = {
     "slow": "holds up its partition",
-    "fail": "an earlier error|does not raise this error",
-    "hang": "holds up its partition|an earlier error|does not raise this error",
-    "outage": "lost its partitions|will be read again|was closed, and",
+    "fail": "an earlier error",
+    "hang": f"holds up its partition|an earlier error|{REMOVED}",
+    "cancel": "does not raise this error",
+    "outage": f"holds up its partition|{REMOVED}",  # a handler's commit waits
     "retention": "retention or a trim",
 }
 Place = tuple[int, int]
@@ -105,8 +107,8 @@ class Program:
         if running := [at.place for at in self.attempts if ("a", at.place[0]) in partitions]:
             self.world.violated(f"handlers run during on_revoked: {running}")
 
-    def cut_off(self) -> None:
-        self.line.down_until, self.is_cut_off = clock.now() + OUTAGE_S, True
+    def cut_off(self, outage_s: float) -> None:
+        self.line.down_until, self.is_cut_off = max(self.line.down_until, clock.now() + outage_s), True
         for attempt in self.attempts:
             attempt.is_cut_off = True
 
@@ -155,6 +157,8 @@ class Program:
         world.attempts.append(attempt)
         try:
             if world.strikes("hang", 0.01):
+                await asyncio.sleep(LIMIT_S - OUTAGE_S)
+                self.cut_off(0.0)  # a rebalance that began before this handler may soon go on without the member
                 await asyncio.sleep(10 * LIMIT_S)
             await asyncio.sleep(SLOW_S if world.strikes("slow", 0.04) else self.random.uniform(0, 0.15))
             if world.strikes("fail", 0.04):
@@ -185,7 +189,7 @@ class HandlerWorld(World):
         return fault in self.faults and not self.calm and self.random.random() < chance
 
     def emit(self, record: logging.LogRecord) -> None:
-        if not any(re.search(WARNINGS[fault], record.getMessage()) for fault in self.faults if fault in WARNINGS):
+        if not any(re.search(WARNINGS[fault], record.getMessage()) for fault in self.faults):
             super().emit(record)
 
     def is_settled(self, place: Place) -> bool:
@@ -199,8 +203,8 @@ class HandlerWorld(World):
             if (same_key or other.place == place) and not is_excused:
                 self.violated(f"two handlers of one key overlap: {other.place} and {place}")
             if other.program is program and other.place[0] == place[0]:
-                between = sum(other.place <= known <= place and known not in self.bad.values() for known in self.previous)
-                if between > mailboxes.WINDOW_RECORDS:
+                between = {known for known in self.previous if other.place <= known <= place}
+                if len(between.difference(self.bad.values())) > mailboxes.WINDOW_RECORDS:
                     self.violated(f"{place} begins beyond the window of {other.place}")
         if (before := self.previous[place]) is not None and not self.is_settled(before):
             self.violated(f"{place} begins before {before} of its key has finished")
@@ -245,7 +249,7 @@ class HandlerWorld(World):
         elif act == "cancel":
             program.task.cancel()
         elif act == "outage":
-            program.cut_off()
+            program.cut_off(OUTAGE_S)
         elif act == "close" or (act == "pause" and self.faults):  # a pause keeps holes open, so records are repeated
             self.helpers.append(asyncio.create_task(program.consumer.close() if act == "close" else program.pause()))
 
