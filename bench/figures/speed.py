@@ -29,6 +29,9 @@ CASES = SYSTEMS | {
     "mirrormaker": "MirrorMaker 2",
     "short-history": "short history",
     "long-history": "ten times as long",
+    "run-tasks": "`run`, tasks",
+    "run-threads": "`run`, threads",
+    "recipe": "the recipe",
     "untraced": "off",
     "sampled": "on, 1 % of the traces",
     "traced": "on, all traces",
@@ -146,6 +149,11 @@ FIGURES = [
     Figure("tiering", "MiB", "memory of the three nodes after the read, MiB"),
     Figure("tiering", "tiering MiB", "peak memory of the leader's Tiering process, MiB"),
     Figure("tiering", "in sync s", "until a new replica is in sync, s"),
+    *(
+        Figure("by-key", f"{load} {unit}", f"{title}: {unit}")
+        for unit in ("records/s", "CPU µs a record")
+        for load, title in (("uniform", "all alike"), ("slow", "one in 200 takes 1 s"))
+    ),
     Figure("tracing", "rate", "records a CPU second"),
     Figure("tracing", "µs", "CPU time for a record, µs"),
     Figure("tracing", "spans %", "spans that had arrived at the last commit, %"),

@@ -24,6 +24,7 @@ STEPS = {
     "ordinary-3": "python -m bench.ordinary --nodes 3",
     "cloud-disk": "python -m bench.ordinary --cloud-disk 2",
     "clients": "python -m bench.micro.clients",
+    "by-key": "python -m bench.by_key",
     "start": "python -m bench.start",
     "batches": "python -m bench.batches",
     "perf-tools": "python -m bench.perf_tools",
@@ -36,6 +37,8 @@ STEPS = {
     "tiering": "python -m bench.tiering",
     "tracing": "python -m bench.tracing",
 }
+# These run no compiled code, whatever the checkout has.
+PLAIN_STEPS = ("by-key",)
 
 
 class Origin(msgspec.Struct):
@@ -87,7 +90,7 @@ def save_step(name: str, origin: Origin, parameters: dict[str, Any], figures: An
     trial = None
     if origin.command != STEPS[name]:
         trial = f"the published command is `{STEPS[name]}`"
-    elif origin.build != "compiled":
+    elif origin.build != "compiled" and name not in PLAIN_STEPS:
         trial = "the build is not compiled"
     save(name, Result(origin, parameters, figures), trial)
 

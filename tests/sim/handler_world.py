@@ -1,7 +1,7 @@
 """Draws the lives of a group's consumers that use ``run``, on the stage of consumer_world.py.
 
 Members join, stop, close and pause. Records have hot keys, null keys, gaps in their offsets and bad values. In most
-seeds handlers also fail, hang or take long, members are cancelled or lose their sessions, and retention deletes records.
+seeds handlers also fail, hang or take long, members are cancelled or lose sessions, and retention deletes records.
 
 The judge allows no commit past an unfinished record, no record before the previous one of its key has finished, and no
 overlap of one key's handlers unless one of two members has lost its session. Without faults nothing may be repeated.
