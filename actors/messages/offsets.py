@@ -41,11 +41,13 @@ class ListPositions(Message, frozen=True, kw_only=True):
     """Node to a group index: send the committed offsets of all groups, in the order of the groups' names.
 
     One answer has only a part of the groups: it begins behind the group ``after``, or at the first group for None.
-    ``watched`` asks only for the groups that may need attention, and ``only`` for one group.
+    ``watched`` asks only for the groups that may need attention, and for the watched ones of ``also``. ``only`` asks
+    for one group.
     """
 
     after: str | None = None
     watched: bool = False
+    also: list[str] = []
     only: str | None = None
 
 

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from .facts import Member
-from .states import ACTIVITY_RANKS
+from .states import ACTIVITY_RANKS, LEFT_STUCK_S
 from .verdict import STUCK_MS, Verdict, format_age
 
 # A partition is hot if it gets this many times the records of an average other partition, and at least ``HOT_MIN``.
@@ -221,10 +221,7 @@ def _explain_standstill(rows: Sequence[Verdict]) -> str:
             return f"A rebalance waits for {awaited} to rejoin. The other members cannot read meanwhile."
         case "failing":
             tries = f"{first.history.attempts} consumers in a row have stopped at {place}"
-            if poll_ms := first.history.exceeded_poll_ms:
-                cause = f"They drop out after about {format_age(poll_ms)}, their max.poll.interval.ms"
-                return f"{tries}. {cause}: a batch takes too long, or hangs. The last one was {who}."
-            return f"{tries}, perhaps at a bad record. The last one was {who}."
+            return f"{tries}{_explain_crash_loop(first.history.exceeded_poll_ms)}. The last one was {who}."
         case "left_stuck":
             return f"Its consumer, {who}, stood at {place}, and has left."
         case "paused":
@@ -232,6 +229,14 @@ def _explain_standstill(rows: Sequence[Verdict]) -> str:
     if first.committed is None:
         return f"Its consumer, {who}, has never committed in {_format_partitions(rows)}."
     return f"Its consumer, {who}, stands at {place}."
+
+
+def _explain_crash_loop(poll_ms: int) -> str:
+    """A killed member stays for its session, which may be as long as a short poll interval."""
+    if poll_ms > 2 * LEFT_STUCK_S * 1000:
+        cause = "a batch takes too long, or hangs"
+        return f". They drop out after about {format_age(poll_ms)}, their max.poll.interval.ms: {cause}"
+    return ", perhaps at a bad record" + (", or because a batch outlasts max.poll.interval.ms" if poll_ms else "")
 
 
 def _find_absence(reader: _Reader, verdicts: Sequence[Verdict], group_absent_ms: int = 0) -> list[Finding]:

@@ -41,6 +41,8 @@ class Context(NamedTuple):
     has_commits: bool
     # The members that have just committed in a backlog, with the seconds since they fetched there (inf if unknown).
     busy: dict[Member | None, float]
+    # The same for all members that have just committed.
+    active: dict[Member | None, float]
     # The members that a rebalance has waited for unusually long.
     awaited: Sequence[Member]
     # The reader's last sample, or else the beginning of its run.
@@ -328,15 +330,14 @@ class PartitionWatch:
     def _waits_its_turn(self, context: Context, now: float) -> bool:
         """Clients work through one partition's backlog while their other partitions wait."""
         has_stayed = self.attempts <= 1 or now - self._member_at >= TURN_S
-        return (
-            has_stayed and self.member in context.busy and not self.at_transaction and not self._is_passed_over(context)
-        )
+        is_busy = self.member in context.busy
+        return has_stayed and is_busy and not self.at_transaction and not self._is_passed_over(context.busy)
 
-    def _is_passed_over(self, context: Context) -> bool:
-        """Whether the member has fetched its backlog long after it last asked for the records that wait here."""
+    def _is_passed_over(self, fetched_s: dict[Member | None, float]) -> bool:
+        """Whether the member has fetched elsewhere long after it last asked for the records that wait here."""
         if self.fetch is None or self.log is None or not self.log.lag(self.fetch.last):
             return False
-        return self.fetch.last_s > context.busy.get(self.member, math.inf) + SUSPECT_S
+        return self.fetch.last_s > fetched_s.get(self.member, math.inf) + SUSPECT_S
 
     def _polls_without_commits(self, reading: Reading, context: Context, now: float) -> bool:
         """A client that hangs leaves after its poll interval. One that repeats a record fetches no further."""
@@ -362,7 +363,7 @@ class PartitionWatch:
             return "blocked"
         if is_loop:
             return "crashed"
-        return "passed_over" if self._is_passed_over(context) else "stalled"
+        return "passed_over" if self._is_passed_over(context.active) else "stalled"
 
     def _find_departure(self, is_loop: bool, patience_s: float) -> Event:
         if self.member is None or self.is_read_by_command:

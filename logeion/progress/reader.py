@@ -68,7 +68,7 @@ class ReaderWatch:
         self._awaited = [member for member, at in self._awaited_at.items() if now - at >= SUSPECT_S]
         has_commits = any(reading.committed is not None for reading in sample.partitions.values())
         sampled_at = now - (self.past.run_s or 0.0) if self.sampled_at is None else self.sampled_at
-        return Context(self._interval, has_commits, {}, self._awaited, sampled_at)
+        return Context(self._interval, has_commits, {}, {}, self._awaited, sampled_at)
 
     def _update_partitions(self, sample: Sample, context: Context, now: float) -> dict[Key, Change]:
         changes, waited_s = {}, 0.0
@@ -79,9 +79,10 @@ class ReaderWatch:
             change = changes[key] = partition.update_offsets(reading, reading.log, context, now)
             wait_s = partition.update_consumer(reading, change, max(sample.members, self.members), context, now)
             waited_s = max(waited_s, wait_s)
-            if change.read > 0 and partition.was_behind and reading.member:
+            if change.read > 0 and reading.member:
                 fetched_s = partition.fetch.last_s if partition.fetch else math.inf
-                context.busy[reading.member] = min(fetched_s, context.busy.get(reading.member, math.inf))
+                for members in (context.active, context.busy) if partition.was_behind else (context.active,):
+                    members[reading.member] = min(fetched_s, members.get(reading.member, math.inf))
         if waited_s:
             self._interval.add(waited_s)
         return changes

@@ -37,6 +37,7 @@ class Story:
         self.now = self.joins = self.start = self.markers = 0
         self.ends, self.committed = [0, 0], {0: 0, 1: 0}
         self.retention_ms = self.capacity = -1
+        self.poll_ms = 300_000
         self.open_at: int | None = None
         self.assignees: list[m.Assignee] = []
         self.awaited: list[Member] = []
@@ -85,7 +86,7 @@ class Story:
 
     def join(self, client: str = "app", partitions: tuple[int, ...] = (0, 1), *, beside: bool = False) -> None:
         self.joins += 1
-        new = m.Assignee(Member(str(self.joins), client, "10.0.0.7"), {ORDERS: list(partitions)})
+        new = m.Assignee(Member(str(self.joins), client, "10.0.0.7"), {ORDERS: list(partitions)}, poll_ms=self.poll_ms)
         self._set_members([*self.assignees, new] if beside else [new])
         self.watch.record_recent_assignees(self.positions())
 
@@ -435,6 +436,19 @@ def each_batch_takes_longer_than_the_poll_interval(story):
     assert "bad record" not in story.findings[0].detail
 
 
+@expects("stuck", "GroupStuck")
+def killed_members_stay_for_a_session_that_is_as_long_as_their_poll_interval(story):
+    """aiokafka sends its session timeout in place of its poll interval."""
+    story.poll_ms = 60_000
+    story.serve(MINUTE)
+    for _ in range(9):
+        story.run(MINUTE)
+        story.leave()
+        story.run(STEP_S)
+        story.join()
+    assert "perhaps at a bad record, or because a batch outlasts" in story.findings[0].detail
+
+
 @expects("no_consumer", "GroupAbsent")
 def a_service_stays_away_for_longer_than_it_ran(story):
     story.serve(HOUR)
@@ -710,6 +724,16 @@ def a_member_pauses_a_partition_while_it_is_behind_in_another(story):
         story.fetch(0, story.committed[0] + 100)
         story.run(STEP_S, read=(12, 0))
     assert [row.activity for row in story.verdicts] == ["reading", "paused"]
+
+
+@expects("stuck", "GroupStuck")
+def a_member_pauses_a_partition_and_keeps_up_in_another(story):
+    story.serve(MINUTE)
+    story.fetch(1, story.committed[1])
+    for _ in range(72):
+        story.fetch(0, story.committed[0])
+        story.run(STEP_S, read=(ALL[0], 0))
+    assert [row.activity for row in story.verdicts] == ["caught_up", "paused"]
 
 
 @expects("no_consumer", "GroupAbsent")

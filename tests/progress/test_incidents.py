@@ -233,8 +233,12 @@ def test_a_restricted_user_learns_no_hidden_name(users):
     eventually(lambda: list_findings(ana) == {("ledger", "blocked")}, lambda: list_findings(ana))
     assert not list_findings(bob) and bob.get("/api/progress").json()["rows"] == []
     paths = ["attention", "groups", "progress", *(f"group?name={name}" for name, _ in EXPECTED)]
+    paths += ["overview", "events", "queues", "transactions", "history", "queue?name=senders", "queue?name=thumbnails"]
+    paths += [f"history?kind={kind}&name={name}" for kind in ("group", "queue") for name, _ in EXPECTED]
     seen = "".join(ana.get(f"/api/{path}").text for path in paths)
-    assert "ledger-1" in seen and not re.findall("orders|clicks|mails|bank-1|indexer|invoices-1|onerror", seen)
+    assert "ledger-1" in seen and not re.findall(
+        "orders|clicks|mails|scans|bank-1|indexer|invoices-1|ocr-b|onerror", seen
+    )
 
 
 def test_one_click_on_the_overview_shows_the_member_and_its_offset(users):

@@ -61,3 +61,33 @@ def test_a_jump_in_a_partition_without_a_commit_counts_the_records_since_the_gro
         run(found["next"].removeprefix("logeion ") + " --yes")
         assert users.admin.group_offsets("g")[TopicPartition("mails", 1)] == 1
         until(lambda: not whole(http, "/api/attention").json()["rows"], 60, "the finding's end")
+
+
+def test_a_job_that_has_skipped_records_and_ended_keeps_its_finding_when_its_coordinator_moves(tmp_path):
+    """It has no member and no lag, so the new watch has no reason to list it."""
+    with with_users(tmp_path, 2, {}) as users:
+        users.nodes.topic(1, name="mails")
+        with users.root.producer() as producer:
+            for _ in range(50):
+                producer.send("mails", b"hello")
+        users.admin.commit_group_offsets("job", {TopicPartition("mails", 0): 5})
+        users.admin.delete_records("mails", 0, 10)
+        http, expected = users.with_token(), {"Group job has skipped 40 records", "Group job has missed 5 offsets"}
+
+        def list_titles():
+            return {row["title"] for row in whole(http, "/api/attention").json()["rows"]}
+
+        with closing(Consumer({"group.id": "job", "bootstrap.servers": users.nodes.bootstrap})) as consumer:
+            consumer.subscribe(["mails"])
+            until(lambda: not consumer.poll(0.3) and list_titles() == expected, 60, list_titles)
+        users.admin.commit_group_offsets("job", {TopicPartition("mails", 0): 50})
+
+        def list_leaders():
+            return [row.leader for row in users.admin.topic("__consumer_offsets").partitions]
+
+        (leader,) = set(list_leaders())
+        Commands(users.nodes.bootstrap)(f"cluster reassign __consumer_offsets --to {3 - leader} --wait")
+        until(lambda: leader not in list_leaders(), 60, "the move")
+        moved_ms = time.time() * 1000
+        until(lambda: whole(http, "/api/attention").json()["at_ms"] > moved_ms, 60, "a newer answer")
+        until(lambda: list_titles() == expected, 60, list_titles)

@@ -40,6 +40,26 @@ def test_a_reset_after_the_move_ends_only_the_skip():
         assert show(memory, CLEAN, 2) == History(missed=20)
 
 
+def test_a_skip_outlasts_a_move_that_comes_before_the_next_commit():
+    """On a quiet topic, a client that has jumped to the end has nothing to commit."""
+    memory = ReaderMemory()
+    show(memory, LOST, 1, committed=44)
+    assert show(memory, CLEAN, 2, committed=44) == show(memory, CLEAN, 2, committed=101) == LOST
+    assert show(memory, CLEAN, 2, committed=44).skipped == 0
+
+
+def test_a_short_rewind_after_the_move_does_not_end_the_skip():
+    memory = ReaderMemory()
+    show(memory, LOST, 1)
+    assert show(memory, History(rewound=5), 2, committed=195).skipped == 36
+
+
+def test_groups_with_losses_are_asked_for_until_their_hour_is_over():
+    memory = ReaderMemory()
+    show(memory, LOST, 1)
+    assert (memory.list_groups(HOUR_MS - 1), memory.list_groups(HOUR_MS)) == (["g"], [])
+
+
 def test_the_oldest_losses_make_room(monkeypatch):
     monkeypatch.setattr(reader_memory, "LOSSES_MAX", 2)
     memory = ReaderMemory()

@@ -57,6 +57,11 @@ def test_findings_come_first_stay_text_and_leave_room_for_the_rest():
     assert "TOPIC" in text and text.count("\n") < 20
 
 
+def test_only_the_nodes_are_called_healthy_just_after_a_coordinators_move():
+    for settling, headline in ((False, "healthy:"), (True, "nodes healthy:")):
+        assert shown(Top(), 0, {}, attention={"rows": [], "total": 0, "settling": settling}).startswith(headline)
+
+
 def test_with_25_findings_the_first_keep_their_causes_and_the_others_are_named():
     rows = [
         {"kind": "stuck", "level": "error", "name": f"g{n}", "title": f"T{n}", "detail": f"cause {n}", "command": ["x"]}

@@ -94,6 +94,8 @@ class OffsetsGathering(Component):
         """The groups that arrive in time."""
         topic, found = self._peers.image().topic(OFFSETS_TOPIC), Offsets(at_ms=self._peers.system.now_ms())
         partitions = topic.partitions.values() if topic else ()
+        if request.watched:
+            request = replace(request, also=self.memory.list_groups(found.at_ms))
         found.all_groups = all(
             await asyncio.gather(*(self._add_committed_offsets(state, request, found) for state in partitions))
         )

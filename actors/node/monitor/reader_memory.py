@@ -19,12 +19,18 @@ SETTLING_MS, TROUBLE_MS = 60_000, 120_000
 
 
 class _Loss(NamedTuple):
-    """``epoch`` is the leader epoch of the offsets partition whose watch has told of it."""
+    """``epoch`` is that of the offsets partition whose watch has told of it. ``committed`` is from the last look."""
 
     offsets: int
     skipped_from: int
     epoch: int
     until_ms: int
+    committed: int
+
+    def is_read_again(self, committed: int, rewound: int) -> bool:
+        """Whether the group has gone back to the skipped records since the last look. It may have read on since."""
+        is_before = committed != self.committed and 0 <= committed <= self.skipped_from
+        return is_before or (rewound > 0 and self.committed - rewound < self.skipped_from + self.offsets)
 
 
 class ReaderMemory:
@@ -41,31 +47,40 @@ class ReaderMemory:
         """Whether findings from before a move may not have been found again yet."""
         return now_ms < self._settled_ms
 
+    def list_groups(self, now_ms: int) -> list[str]:
+        """The groups with losses. A new watch may see no reason to list them. Old losses are forgotten here."""
+        self._losses = {key: loss for key, loss in self._losses.items() if now_ms < loss.until_ms}
+        return sorted({key[0] for key in self._losses})
+
     def restore_losses(self, group: GroupPositions, index: PartitionChanged, now_ms: int) -> GroupPositions:
         """The group with the skipped and missed offsets that only an earlier watch has seen."""
         self._record_trouble(group, index, now_ms)
-        if group.share or not (self._losses or any(row[2].skipped or row[2].missed for row in group.histories)):
+        if group.share or not any(self._losses or row[2].skipped or row[2].missed for row in group.histories):
             return group
         committed = {(topic_id, n): offset for topic_id, found in group.topics.items() for n, offset in found}
         histories = []
         for topic_id, number, history in group.histories:
             place, epoch = (group.group, topic_id, number), index.leader_epoch
-            if loss := self._recall((*place, "missed"), history, epoch, now_ms):
+            offset = committed.get((topic_id, number), -1)
+            if loss := self._recall((*place, "missed"), history, offset, epoch, now_ms):
                 history = replace(history, missed=loss.offsets)
-            if loss := self._recall((*place, "skipped"), history, epoch, now_ms):
-                if history.rewound or 0 <= committed.get((topic_id, number), -1) <= loss.skipped_from:
+            if loss := self._recall((*place, "skipped"), history, offset, epoch, now_ms):
+                if loss.is_read_again(offset, history.rewound):
                     del self._losses[*place, "skipped"]
                 else:
+                    self._losses[*place, "skipped"] = loss._replace(committed=offset)
                     history = replace(history, skipped=loss.offsets, skipped_from=loss.skipped_from)
             histories.append((topic_id, number, history))
         return replace(group, histories=histories)
 
-    def _recall(self, key: tuple[str, str, int, str], history: History, epoch: int, now_ms: int) -> _Loss | None:
+    def _recall(
+        self, key: tuple[str, str, int, str], history: History, committed: int, epoch: int, now_ms: int
+    ) -> _Loss | None:
         """Notes the history's own loss. If it has none, returns that of an earlier watch."""
         known = self._losses.get(key)
         if offsets := getattr(history, key[3]):
             until_ms = known.until_ms if known and known.offsets == offsets else now_ms + round(SHOWN_S * 1000)
-            self._losses[key] = _Loss(offsets, history.skipped_from, epoch, until_ms)
+            self._losses[key] = _Loss(offsets, history.skipped_from, epoch, until_ms, committed)
             if len(self._losses) > LOSSES_MAX:
                 del self._losses[next(iter(self._losses))]
             return None

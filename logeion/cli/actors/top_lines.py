@@ -96,8 +96,9 @@ class Top:
         findings = list(find_cluster_problems(overview))
         total = len(findings) + (attention["total"] if attention else 0)
         findings += msgspec.convert(attention["rows"], list[Finding]) if attention else ()
+        is_settling = attention is not None and attention.get("settling", False)
         lines = [
-            _format_headline(overview, groups["total"], total > 0),
+            _format_headline(overview, groups["total"], total > 0 or is_settling),
             *format_fault_lines(tree.faults),
             Text(),
             *align_columns(heads, nodes),
@@ -231,12 +232,12 @@ def _format_unhealthy_counts(overview: Answer) -> list[str]:
     ]
 
 
-def _format_headline(overview: Answer, groups: int, has_findings: bool) -> Text:
+def _format_headline(overview: Answer, groups: int, may_have_findings: bool) -> Text:
     facts = _format_unhealthy_counts(overview)
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
     partitions = format_count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
     health = ("healthy", "bold green") if overview["healthy"] else ("unhealthy", "bold red")
-    if has_findings and overview["healthy"]:
+    if may_have_findings and overview["healthy"]:
         health = ("nodes healthy", "bold")
     tiering = "tiered storage fails, " if overview.get("tiering") else ""
     return Text.assemble(
