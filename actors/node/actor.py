@@ -55,6 +55,7 @@ from .machine.workers import KIND as WORKER
 from .machine.workers import WORKER_KINDS
 from .monitor.blocking_limits import BlockingLimits
 from .monitor.certificate_watch import CertificateWatch
+from .monitor.cpu_watch import CpuWatch
 from .monitor.history_sampler import keep_history
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
@@ -129,6 +130,7 @@ class NodeShell(Shell):
         self._serves_http = False
         self._blocking_limits = BlockingLimits(spec.node)
         self._certificates = CertificateWatch(self.system, self.config, spec.node)
+        self._cpu = CpuWatch(spec.node, self._list_serving_pids)
         self._log_limit = LogLimit(self.loop.time)
         self._sweeper = Sweeper(self.system, self.data_dir, self._post_event)
         # Without another voter, no new leader could be elected while this disk hangs.
@@ -167,7 +169,7 @@ class NodeShell(Shell):
         )
         self.tell_supervisor(m.ListActors())
         self.admin.defer_until_first_client(self.loop, self._serve_http)
-        self.start_chart_history()
+        self.start_sampling()
 
     async def open_admin_port(self) -> AdminPort:
         """Bind the port of the admin HTTP, the same one again after a restart."""
@@ -179,9 +181,14 @@ class NodeShell(Shell):
         file.save_port(admin.port)
         return admin
 
-    def start_chart_history(self) -> None:
-        """Sample the figures of the console's charts, also while no console is open."""
+    def start_sampling(self) -> None:
+        """Sample the figures of the console's charts, also while no console is open, and the use of the CPU."""
         self.spawn(keep_history(self.monitor))
+        self.spawn(self._cpu.watch(self.loop))
+
+    def _list_serving_pids(self) -> list[int]:
+        peers = (lane.peer for lane in self._lanes.values() if self._ready)
+        return [peer.pid for peer in peers if peer is not None and peer.kind in (WORKER, "gateway")]
 
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
@@ -491,6 +498,7 @@ class NodeShell(Shell):
         )
         of_workers = [text for answer in workers.values() for text in answer.warnings]
         of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
+        of_node += self._cpu.warnings
         disk_full = any(answer.disk_full for answer in workers.values())
         return m.LimitsDescribed(
             warnings=of_node + certificates + of_workers, disk_full=disk_full, unreachable=self.reach.problems()

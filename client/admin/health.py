@@ -45,8 +45,9 @@ class Health(msgspec.Struct, frozen=True):
     They are no problem: an operator may want to keep them, and a loss is reported by itself.
     ``sync_ms`` pairs each node that has lately synced records with the usual time of an fsync there.
     ``warnings`` name the limits that block clients, the missing replicas for which tombstones are kept, future
-    timestamps that stall retention, certificates that expire within 30 days, too many idle groups, and a container
-    that admits everybody despite Kafka's variables. They do not make the cluster unhealthy.
+    timestamps that stall retention, certificates that expire within 30 days, too many idle groups, a plain build that
+    is short of CPU, and a container that admits everybody despite Kafka's variables. They do not make the cluster
+    unhealthy.
     """
 
     cluster_id: str | None

@@ -45,3 +45,11 @@ def format_compile_advice(build: str) -> str:
     if build.startswith("plain") and f"{builds.VARIABLE}=plain" not in build and not why_cannot_compile():
         return "to save CPU, run `logeion compile` and restart the node"
     return ""
+
+
+def format_shortage_advice(build: str) -> str:
+    """What to do about a node that is short of CPU, and has this plain build."""
+    if obstacle := why_cannot_compile():
+        return f"`logeion compile` would save CPU, but {obstacle}"
+    unset = f"unset {builds.VARIABLE}, " if f"{builds.VARIABLE}=plain" in build else ""
+    return f"{unset}run `logeion compile` and restart the node"

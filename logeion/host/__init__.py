@@ -44,6 +44,7 @@ __all__ = [
     "kill_child",
     "become_tree_root",
     "detach_from_terminal",
+    "run_and_wait_seconds",
     "running_pids",
     "load_into_page_cache",
     "reserve_port",

@@ -183,6 +183,18 @@ def activity(pid: int) -> tuple[str, int]:
     return states, int(fields[11]) + int(fields[12]) if fields else 0
 
 
+def run_and_wait_seconds(pid: int) -> tuple[float, float]:
+    """How long the main thread of a process has run, and how long it has waited for a CPU. Zeros if it is gone.
+
+    A kernel without the scheduler's statistics tells only the CPU time of all threads.
+    """
+    try:
+        ran_ns, waited_ns = map(int, Path(f"/proc/{pid}/schedstat").read_text().split()[:2])
+    except (OSError, ValueError):
+        return activity(pid)[1] / 100, 0.0
+    return ran_ns / 1e9, waited_ns / 1e9
+
+
 def is_process_suspended(pid: int) -> bool:
     """Whether the process was stopped by a signal or a debugger, and does nothing until it is let go on."""
     return _read_stat_fields(f"/proc/{pid}/stat")[:1] in (["T"], ["t"])

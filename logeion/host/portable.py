@@ -214,6 +214,11 @@ def activity(pid: int) -> tuple[str, int]:
     return "", 0
 
 
+def run_and_wait_seconds(pid: int) -> tuple[float, float]:
+    """The CPU time of all threads. The waits are unknown."""
+    return activity(pid)[1] / 100, 0.0
+
+
 def _parse_cpu_centiseconds(used: str) -> int:
     """CPU time as ``ps`` writes it, [days-][hours:]minutes:seconds[.hundredths], in hundredths of a second."""
     days, _, clock = used.rpartition("-")

@@ -122,6 +122,12 @@ def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pyte
     assert found == (32_768, 0)
 
 
+def test_the_cpu_time_is_known_without_schedstat(linux: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(linux, "Path", lambda path: Path(path.replace("schedstat", "missing")))
+    ran_s, waited_s = linux.run_and_wait_seconds(os.getpid())
+    assert ran_s > 0 and waited_s == 0
+
+
 @pytest.mark.plain_build
 def test_an_actor_gets_its_name_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "link", failing(errno.EPERM))

@@ -41,8 +41,8 @@ class _Node(NodeShell):
     async def open_admin_port(self) -> Any:
         return NoPort(f"host-{self.spec.node}:9644")
 
-    def start_chart_history(self) -> None:
-        """Only HTTP reads it."""
+    def start_sampling(self) -> None:
+        """Only HTTP reads the charts, and simulated processes use no CPU."""
 
     def open_cluster_port(self) -> Any:
         self.host.serves_hosts = True
