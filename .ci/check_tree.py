@@ -39,7 +39,7 @@ FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 SOURCE_PATH = re.compile(r"(?<![\w/.*-])\w[\w/]*\.py\b|(?<=`)(?:actors|bench|client|docs|logeion|tests)/[\w/]+(?=`)")
 # A file that the page itself shows, with its name in the first line.
 SHOWN_FILE = re.compile(r"^```python\n# ([\w/]+\.py)\b", re.MULTILINE)
-NAMED_SECTION = re.compile(r"\bdocs/(?:design|internals)/[\w-]+\.md(?:#[\w-]+)?")
+NAMED_SECTION = re.compile(r"\b(?:docs/(?:design|internals)/[\w-]+|ARCHITECTURE)\.md(?:#[\w-]+)?")
 RUN_MODULE = re.compile(r"-m ((?:bench|logeion|tests)(?:\.\w+)+)")
 
 

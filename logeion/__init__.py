@@ -122,7 +122,7 @@ def __getattr__(name: str) -> object:
     if home is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if home.startswith("logeion.client."):
-        importlib.import_module("logeion.client")  # docs/internals/ARCHITECTURE.md#late-imports
+        importlib.import_module("logeion.client")  # ARCHITECTURE.md#late-imports
     module = importlib.import_module(home)
     value: object = module if home == f"{__name__}.{name}" else getattr(module, name)
     globals()[name] = value

@@ -1,4 +1,4 @@
-"""Imports that a fork must be able to wait for. See docs/internals/ARCHITECTURE.md#late-imports."""
+"""Imports that a fork must be able to wait for. See ARCHITECTURE.md#late-imports."""
 
 from __future__ import annotations
 

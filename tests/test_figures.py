@@ -50,7 +50,7 @@ def test_each_kept_result_is_shown_and_names_a_commit():
 
 
 def test_each_benchmark_that_is_named_exists():
-    files = [ROOT / "Makefile", ROOT / "README.md", ROOT / "CONTRIBUTING.md", *ROOT.glob("docs/**/*.md")]
+    files = [ROOT / "Makefile", *ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
     files += ROOT.glob("tests/*.md")
     texts = [*(file.read_text() for file in files), *results.STEPS.values()]
     paths = {ROOT / name.replace(".", "/") for page in texts for name in re.findall(r"\bbench(?:\.\w+)+", page)}

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-import logeion.schemas  # noqa: F401  # docs/internals/ARCHITECTURE.md#late-imports
+import logeion.schemas  # noqa: F401  # ARCHITECTURE.md#late-imports
 from logeion.schemas.limits import Budget
 
 # What lies deeper becomes JSON text. Data frames refuse very deep types.

@@ -9,7 +9,7 @@ from urllib.parse import SplitResult, quote
 
 import msgspec
 
-import logeion.schemas  # noqa: F401  # docs/internals/ARCHITECTURE.md#late-imports
+import logeion.schemas  # noqa: F401  # ARCHITECTURE.md#late-imports
 from logeion.schemas.errors import shorten_text
 from logeion.schemas.limits import REFERENCES_MAX
 

@@ -28,7 +28,7 @@ def on_config(config: MkDocsConfig) -> None:
         if line.startswith("## "):
             config.nav.append({line[3:]: (entries := [])})
         elif row := re.match(r"- \[(.+?)\]\((.+?)\)", line):
-            entries.append({row[1]: row[2]})
+            entries.append({row[1]: place((DOCS / row[2]).resolve())})
 
 
 def place(path: Path) -> str:

@@ -81,7 +81,7 @@ class S3Store(ThreadedStore):
 
     def _call_translating_errors(self, call: Callable[[], T]) -> T:
         try:
-            import obstore  # noqa: F401  # docs/internals/ARCHITECTURE.md#late-imports
+            import obstore  # noqa: F401  # ARCHITECTURE.md#late-imports
             from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
         except ModuleNotFoundError:
             raise StoreError(NO_EXTRA) from None

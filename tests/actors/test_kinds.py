@@ -17,7 +17,7 @@ from logeion.actors.settings.log_levels import LOGGERS
 from tests.harness.broker import ANSWER_S, running_broker, until
 from tests.interop.settings import LOGGER, SET, Admin
 
-ARCHITECTURE = (Path(__file__).parents[2] / "docs/internals/ARCHITECTURE.md").read_text()
+ARCHITECTURE = (Path(__file__).parents[2] / "ARCHITECTURE.md").read_text()
 MODULE, KIND = re.findall(r"```python\n(.*?)```", ARCHITECTURE, re.DOTALL)
 # Python imports ``sitecustomize`` first of all, so the node finds the row as if it stood in the table.
 ROW = """
