@@ -36,7 +36,7 @@ class Level(msgspec.Struct, frozen=True):
 
 Needs = tuple[Level, ...]
 
-# These levels are released, so a new key needs a new level. See CONTRIBUTING.md.
+# These levels are released, so a new key needs a new level. See docs/internals/changes.md.
 _SETTINGS, _SHARE, _TIERING = "settings.version", "share.version", "tiering.version"
 NO_LEVEL: Needs = ()
 SETTINGS_1: Needs = (Level(_SETTINGS, 1),)

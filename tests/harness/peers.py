@@ -149,7 +149,7 @@ def compile_programs() -> None:
 
 
 def fetch_node() -> None:
-    """Installs the locked versions. CONTRIBUTING.md says how to renew the lock."""
+    """Installs the locked versions. docs/internals/changes.md says how to renew the lock."""
     folder, lock = NODE_MODULES.parent, NODE_PACKAGE.with_name("package-lock.json")
     stamp, wanted = folder / "fetched.txt", NODE_PACKAGE.read_bytes() + lock.read_bytes()
     if stamp.exists() and stamp.read_bytes() == wanted:

@@ -35,7 +35,7 @@ def test_a_released_level_neither_gains_nor_loses_a_key(resource: str) -> None:
         if all(is_released(need) or need.only_for for need in row.needs)
     }
     known = {key: set(levels.split()) for levels, keys in RELEASED["keys"][resource].items() for key in keys}
-    assert found == known, "a new setting needs a new feature level: see CONTRIBUTING.md"
+    assert found == known, "a new setting needs a new feature level: see docs/internals/changes.md"
 
 
 def test_this_release_supports_each_level_that_a_setting_needs() -> None:
