@@ -1,7 +1,7 @@
 """Lets a request work for a few milliseconds at a time, so that the gateway serves other clients in between.
 
-A handler loops with ``async for item in paced(items)`` over all that grows with the request or with the cluster. The
-image may change between two items, so a loop over a part of the image needs a copy of that part.
+A handler loops with ``async for item in iter_yielding(items)`` over all that grows with the request or with the
+cluster. The image may change between two items, so a loop over a part of the image needs a copy of that part.
 """
 
 from __future__ import annotations
