@@ -74,8 +74,9 @@ def test_each_page_has_the_lists_tables_and_code_that_a_forge_shows(site: Path) 
         return Counter(re.findall(r"<(li|ul|ol|td|pre|code|h\d|em|strong|img)\b", html))
 
     forge, differences = MarkdownIt().enable("table"), {}
-    for path in (ROOT / "docs").rglob("*.md"):
-        name = str(path.relative_to(ROOT / "docs").with_suffix(".html")).replace("README", "index")
+    pages = {path.relative_to(ROOT / "docs"): path for path in (ROOT / "docs").rglob("*.md")}
+    for place, path in (pages | {Path("source/ARCHITECTURE.md"): ROOT / "ARCHITECTURE.md"}).items():
+        name = str(place.with_suffix(".html")).replace("README", "index")
         whole = (site / name).read_text(encoding="utf-8")
         assert not re.search(r'(src|<link [^>]*href)="(\w+:)?//', whole), name
         article = whole.partition("<article")[2].partition("</article")[0]
