@@ -18,7 +18,9 @@ from logeion.console import jobs
 from logeion.console.jobs import Job, Order, Restart, RunnerStatus
 from logeion.wire.errors import (
     CorruptMessageError,
+    InvalidConfigError,
     OversizedError,
+    PolicyViolationError,
     TopicAlreadyExistsError,
     UnknownTopicOrPartitionError,
 )
@@ -77,7 +79,12 @@ class JobTopics:
             return (await self._cluster.topic(topic, fresh=True)).topic_id
         except UnknownTopicOrPartitionError:
             with contextlib.suppress(TopicAlreadyExistsError):
-                await Admin(self._cluster).create_topic(topic, partitions=1, configs=settings)
+                try:
+                    await Admin(self._cluster).create_topic(topic, partitions=1, configs=settings)
+                except (PolicyViolationError, InvalidConfigError):
+                    # Hosted brokers refuse short segments, which only free the disk sooner.
+                    settings = {key: value for key, value in settings.items() if key != "segment.ms"}
+                    await Admin(self._cluster).create_topic(topic, partitions=1, configs=settings)
             return (await self._cluster.topic(topic, fresh=True)).topic_id
 
     # For operators
