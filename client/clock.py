@@ -59,9 +59,16 @@ class Timer:
         self._args = ()
         self._handle.cancel()
 
-    def calls_back_by(self, when: float) -> bool:
-        """Whether the callback is still to come, at ``when`` or before. A clock that is frozen since may prevent it."""
-        return self._callback is not None and self.when <= when and not _is_loop_clock_frozen(self._loop)
+    def hasten(self, when: float) -> bool:
+        """Has the callback come at ``when``, unless it is due earlier. False if it has come, or is cancelled."""
+        if self._callback is None:
+            return False
+        # A loop whose clock was frozen since the last call would not call back.
+        if when < self.when or _is_loop_clock_frozen(self._loop):
+            self.when = min(self.when, when)
+            self._handle.cancel()
+            self._schedule()
+        return True
 
     def _schedule(self) -> None:
         left_s = max(self.when - now(), 0.0)
@@ -94,15 +101,11 @@ def call_later(delay_s: float, callback: Callable[..., object], *args: Any) -> T
 
 
 def call_by(when: float, callback: Callable[[], object], earlier: Timer | None) -> Timer:
-    """A timer that calls back at ``when`` or before. ``earlier`` is the last call's result, and is kept if it fits.
+    """A timer that calls back at ``when`` or before. ``earlier`` is the last call's result, whose time holds too.
 
     So a deadline that moves with each request costs no timer for each. The callback must look whether anything is due.
     """
-    if earlier is not None:
-        if earlier.calls_back_by(when):
-            return earlier
-        earlier.cancel()
-    return Timer(when, callback)
+    return earlier if earlier is not None and earlier.hasten(when) else Timer(when, callback)
 
 
 async def sleep(delay_s: float) -> None:

@@ -64,6 +64,20 @@ def test_a_client_that_was_there_before_and_lives_on(
         assert [next(iter(records)).value for _ in range(6)] == [b"frozen", b"free"] * 3
 
 
+@pytest.mark.parametrize("first_is_frozen", [False, True])
+def test_a_later_deadline_does_not_postpone_an_earlier_one(freeze: Freeze, first_is_frozen: bool) -> None:
+    async def main() -> None:
+        called = asyncio.Event()
+        timer = None if first_is_frozen else clock.call_by(clock.now() + 0.05, called.set, None)
+        with freeze():
+            timer = timer or clock.call_by(clock.now() + 0.05, called.set, None)
+            clock.call_by(clock.now() + 3600, called.set, timer)
+            async with clock.timeout(10):
+                await called.wait()
+
+    asyncio.run(main())
+
+
 @pytest.mark.second_tier
 def test_asyncio(logeion_broker: Broker, logeion_topic: TopicFactory, freeze: Freeze) -> None:
     topic = logeion_topic(1)
