@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import threading
 from collections import deque
@@ -149,7 +150,8 @@ class Answer:
 def load_compiled_decoder_if_large(size: int) -> None:
     """Call this before ``size`` bytes are decoded. A program that reads little never looks for compiled code."""
     if size >= COMPILED_FROM_BYTES and _first_load.acquire(blocking=False):
-        _load_compiled_decoder()
+        with contextlib.suppress(ImportError, OSError):  # without a free file descriptor, for example
+            _load_compiled_decoder()
 
 
 def _load_compiled_decoder() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import operator
 import threading
 from collections.abc import Iterable, Mapping, Sequence
@@ -85,10 +86,12 @@ def load_compiled_encoder_if_many(records: int) -> None:
     """Call this before so many records are encoded."""
     global _encode
     if records >= COMPILED_FROM_RECORDS and _first_load.acquire(blocking=False):
-        from logeion import builds
+        # The import fails without a free file descriptor, for example. That must not fail the records.
+        with contextlib.suppress(ImportError, OSError):
+            from logeion import builds
 
-        if (compiled := builds.load_for_client(builds.ENCODER)) is not None:
-            _encode = compiled.encode
+            if (compiled := builds.load_for_client(builds.ENCODER)) is not None:
+                _encode = compiled.encode
 
 
 class Encoded:

@@ -240,7 +240,7 @@ def test_an_interrupt_in_the_decoder_loses_no_record():
 
 
 def test_only_one_thread_loads_the_compiled_decoder(monkeypatch):
-    def load_beside_another_thread():
+    def load_beside_another_thread(name):
         if load.call_count == 1:
             (other := threading.Thread(target=answers.load_compiled_decoder_if_large, args=[2**20])).start()
             other.join()

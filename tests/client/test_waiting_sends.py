@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -154,3 +156,15 @@ def test_a_full_buffer_delays_no_late_callback_and_a_close_runs_each_errback() -
         in_time = called.wait(20)
         producer.close(0)
     assert in_time and len(errors) == len(futures)
+
+
+def test_a_process_without_a_free_file_descriptor_encodes_and_decodes_plain() -> None:
+    program = """
+import resource
+from logeion.client import answers
+from logeion.client.producer.record_bytes import COMPILED_FROM_RECORDS, Encoded
+resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
+Encoded([(0, None, b"", ())] * COMPILED_FROM_RECORDS, 0)
+answers.load_compiled_decoder_if_large(answers.COMPILED_FROM_BYTES)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
