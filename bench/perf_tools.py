@@ -35,9 +35,9 @@ class Load(NamedTuple):
 
 
 LOADS = {
-    "100B": Load("records of 100 bytes", 1_000_000, 100),
+    "100B": Load("records of 100 bytes", 500_000, 100),
     "1KB": Load("records of 1 KB", 150_000, 1000),
-    "one-by-one": Load("one by one, from producer to consumer", 3000, 100, one_by_one=True),
+    "one-by-one": Load("one by one, from producer to consumer", 2000, 100, one_by_one=True),
 }
 
 
