@@ -1,4 +1,4 @@
-"""Chooses the data directory of the container image. See docs/operate/deploying.md#one-node."""
+"""Chooses the data directory of the container image. See docs/reference/node-limits.md#containers."""
 
 from __future__ import annotations
 
