@@ -124,7 +124,8 @@ def test_members_that_join_and_stop_during_run_repeat_nothing_and_keep_each_keys
     def send_until(condition):
         def step():
             nonlocal sent
-            if sent - len(notes) < COUNT:
+            # The slow key must not collect more work than a rebalance waits for, however late that comes.
+            if len(notes.by_key[0]) // 2 > (sent - COUNT) // KEYS:
                 send(client, orders, range(sent, sent := sent + COUNT))
             return condition()
 
