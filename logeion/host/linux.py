@@ -183,16 +183,18 @@ def activity(pid: int) -> tuple[str, int]:
     return states, int(fields[11]) + int(fields[12]) if fields else 0
 
 
-def run_and_wait_seconds(pid: int) -> tuple[float, float]:
-    """How long the main thread of a process has run, and how long it has waited for a CPU. Zeros if it is gone.
+def run_and_wait_seconds(pid: int) -> dict[int, tuple[float, float]]:
+    """How long each thread of a process has run, and how long it has waited for a CPU, by the thread's id.
 
-    A kernel without the scheduler's statistics tells only the CPU time of all threads.
+    A kernel without the scheduler's statistics tells only the CPU time of the whole process.
     """
-    try:
-        ran_ns, waited_ns = map(int, Path(f"/proc/{pid}/schedstat").read_text().split()[:2])
-    except (OSError, ValueError):
-        return activity(pid)[1] / 100, 0.0
-    return ran_ns / 1e9, waited_ns / 1e9
+    times = {}
+    with contextlib.suppress(OSError):
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with contextlib.suppress(OSError, ValueError):
+                ran_ns, waited_ns = Path(f"/proc/{pid}/task/{thread}/schedstat").read_text().split()[:2]
+                times[int(thread)] = int(ran_ns) / 1e9, int(waited_ns) / 1e9
+    return times or {pid: (activity(pid)[1] / 100, 0.0)}
 
 
 def is_process_suspended(pid: int) -> bool:

@@ -214,9 +214,9 @@ def activity(pid: int) -> tuple[str, int]:
     return "", 0
 
 
-def run_and_wait_seconds(pid: int) -> tuple[float, float]:
-    """The CPU time of all threads. The waits are unknown."""
-    return activity(pid)[1] / 100, 0.0
+def run_and_wait_seconds(pid: int) -> dict[int, tuple[float, float]]:
+    """The whole process counts as one thread. Its waits are unknown."""
+    return {pid: (activity(pid)[1] / 100, 0.0)}
 
 
 def _parse_cpu_centiseconds(used: str) -> int:

@@ -124,7 +124,7 @@ def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pyte
 
 def test_the_cpu_time_is_known_without_schedstat(linux: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linux, "Path", lambda path: Path(path.replace("schedstat", "missing")))
-    ran_s, waited_s = linux.run_and_wait_seconds(os.getpid())
+    ((ran_s, waited_s),) = linux.run_and_wait_seconds(os.getpid()).values()
     assert ran_s > 0 and waited_s == 0
 
 

@@ -220,8 +220,6 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
             process.stdin.flush()
             before = twin.activity(pid)[1]
             until(lambda: twin.activity(pid)[1] > before)
-            ran_s = twin.run_and_wait_seconds(pid)[0]
-            until(lambda: twin.run_and_wait_seconds(pid)[0] > ran_s)
             assert not twin.is_process_suspended(pid)
             process.send_signal(signal.SIGSTOP)
             until(lambda: twin.is_process_suspended(pid))
@@ -233,7 +231,19 @@ def test_the_system_tells_what_a_process_does(twin: ModuleType) -> None:
             assert twin.kill_child(pid, os.getpid())
         until(lambda: not twin.running_pids([pid]))
     assert twin.activity(pid) == ("", 0) and not twin.is_process_suspended(pid) and not twin.child_pids(pid)
-    assert twin.run_and_wait_seconds(pid) == (0, 0)
+
+
+@pytest.mark.second_tier
+@TWINS
+def test_the_cpu_time_of_a_second_thread_counts(twin: ModuleType) -> None:
+    """An actor's event loop runs in such a thread."""
+    program = "import threading; threading.Thread(target=exec, args=['while True: pass', {}]).start()"
+    with subprocess.Popen([sys.executable, "-S", "-c", program]) as process:
+        try:
+            until(lambda: max(twin.run_and_wait_seconds(process.pid).values())[0] >= 0.3, seconds=120)
+        finally:
+            process.kill()
+    assert twin.run_and_wait_seconds(process.pid) == {process.pid: (0, 0)}
 
 
 @pytest.mark.parametrize(

@@ -38,4 +38,4 @@ class CpuWatch:
 
 def _read_cpu_times(pids: list[int]) -> dict[int, tuple[float, float]]:
     """Blocking."""
-    return {pid: host.run_and_wait_seconds(pid) for pid in pids}
+    return {thread: times for pid in pids for thread, times in host.run_and_wait_seconds(pid).items()}

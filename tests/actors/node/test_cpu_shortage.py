@@ -13,7 +13,7 @@ from tests.harness.broker import running_broker
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
-# The shares of a period in which a loop runs, and in which it waits for a core.
+# The shares of a period in which a thread runs, and in which it waits for a core.
 SHARES = {
     ".": (0.01, 0.0),  # idle
     "h": (0.6, 0.1),  # has room left
@@ -94,7 +94,6 @@ def test_a_flooded_plain_node_warns_and_stays_healthy(tmp_path: Path, monkeypatc
         until(flood_until_warned, 300, "the warning")
         assert not producer.flush(60)
         health = run("cluster", "health")
-        print(health, run("doctor"), sep="\n")
         assert warning in health and "`logeion compile`" in health
         until(lambda: warning not in run("cluster", "health"), 120, "the end of the warning")
         assert broker.log.read_text().count(warning) == 1
