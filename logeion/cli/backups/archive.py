@@ -37,7 +37,7 @@ class SavedPartition(msgspec.Struct, frozen=True):
     sha256: str
 
 
-class SavedOffset(msgspec.Struct, frozen=True):
+class SavedOffset(msgspec.Struct, frozen=True, gc=False):
     """A group's committed offset in the saved cluster."""
 
     group: str
