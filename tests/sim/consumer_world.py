@@ -117,6 +117,15 @@ class Coordinator:
             self._waiting.pop(token).set_result(reply)
 
 
+def commit_message(generation: int, member_id: str, offsets: dict[int, int]) -> m.CommitOffsets:
+    """The coordinator needs the partitions: it accepts an old epoch only for those that the member has held since."""
+    rows = [
+        m.OffsetToCommit(topic="a", topic_id=TOPIC_ID, topic_partitions=PARTITIONS, partition=partition, offset=offset)
+        for partition, offset in offsets.items()
+    ]
+    return m.CommitOffsets(group="g", generation=generation, member_id=member_id, offsets=rows)
+
+
 class Network(FakeCluster):
     """One member's connections. Each answers in order, and a request that was given up still arrives."""
 
@@ -143,9 +152,8 @@ class Network(FakeCluster):
         groups: Any = self.world.coordinator
         match api_key:
             case 8:
-                commit = m.CommitOffsets(
-                    group="g", generation=body.generation_id_or_member_epoch, member_id=body.member_id, offsets=[]
-                )
+                offsets = {row.partition_index: row.committed_offset for row in body.topics[0].partitions}
+                commit = commit_message(body.generation_id_or_member_epoch, body.member_id, offsets)
                 self.codes[8] = [(await groups.call_coordinator("g", commit)).code]
                 if self.world.policy and self.world.random.random() < 0.1:
                     self.codes[8] = [CoordinatorLoadInProgressError.code]
@@ -334,7 +342,7 @@ class Program:
         except IllegalGenerationError:
             return await source.rewind_to_committed()
         await asyncio.sleep(self.random.uniform(0, world.latency_s))
-        commit = m.CommitOffsets(group="g", generation=member.generation, member_id=member.member_id, offsets=[])
+        commit = commit_message(member.generation, member.member_id, {tp[1]: at.offset for tp, at in offsets.items()})
         if (await world.coordinator.call_coordinator("g", commit)).code:
             return await source.rewind_to_committed()
         world.worked.update(places)

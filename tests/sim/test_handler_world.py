@@ -19,6 +19,10 @@ def test_no_seed_skips_a_record_or_overlaps_the_handlers_of_a_key():
         run_seed(seed)
 
 
+def test_a_late_commit_of_a_member_that_has_joined_again_is_refused():
+    run_seed(479)
+
+
 def finish_with_all_before(boxes, entry):
     entry.window.progress.mark_finished(entry.offset + 1)
     return FINISH(boxes, entry)
