@@ -50,6 +50,24 @@ def test_a_leader_that_has_lost_its_followers_to_a_firewall_gives_way() -> None:
     stage.calm()
 
 
+def test_a_leader_stays_until_its_port_opens_if_its_restarted_followers_have_shorter_logs() -> None:
+    stage = Stage(nodes=4, assigned=[4, 1], replicas=2, **DEFAULT_TIMEOUTS)
+    producer = stage.producer()
+    stage.send(producer, 3)
+    close_port(stage, 4, silent=True, cut=True)
+    stage.give(producer, 3)
+    stage.wait(lambda: stage.isr == [4])
+    stage.down(1).start()
+    stage.pause(2 * FOUND_S)
+    require_writes(stage, 4, restarted_early=True)
+    stage.pause(PROOF_S + 0.1)
+    assert stage.leads(4) and any(name.startswith("closed port") for name in stage.engine.excuses)
+    stage.network.heal()
+    stage.wait(lambda: stage.isr == [1, 4])
+    check_writes(stage, 4)
+    stage.calm()
+
+
 @pytest.mark.parametrize("silent", [False, True])
 def test_a_node_that_restarts_behind_a_firewall_gets_its_leader_back_only_when_it_is_reached(
     silent: bool, caplog: pytest.LogCaptureFixture

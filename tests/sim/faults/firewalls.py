@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
+from logeion.actors.metadata.reach import unreachable_nodes
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.hangs import DEFAULT_TIMEOUTS, PROOF_S
 from tests.sim.world.engine import Violated
@@ -16,6 +17,7 @@ from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
     from tests.sim.clients.population import PopulatedWorld
+    from tests.sim.world.cluster_judge import Truth
 
 # Writing must go on by ``LIMIT_S``. The calm begins at ``OVER_S``.
 LIMIT_S, OVER_S = 17.0, 17.1
@@ -39,22 +41,40 @@ def drawn(chance: random.Random) -> Settings:
     )
 
 
-def require_writes(world: PopulatedWorld, node: int) -> None:
-    """Within ``PROOF_S``, each partition must acknowledge the record of a new producer."""
+def require_writes(world: PopulatedWorld, node: int, restarted_early: bool = False) -> None:
+    """Within ``PROOF_S``, each partition must acknowledge the record of a new producer.
+
+    ``restarted_early``: a node was restarted before the probes had shown that this one is unreachable.
+    """
     until = world.engine.time + 0.02
     producers = [world.add_producer(key, pace=0.01, until=until) for key in world.judge.truths]
 
     def judge() -> None:
         for producer in producers:
-            if not producer.acked:
-                partition = world.judge.truths[producer.key].describe()
-                raise Violated(f"closed port: {partition} takes no records while node {node} cannot be reached")
+            if producer.acked:
+                continue
+            truth = world.judge.truths[producer.key]
+            if not (restarted_early and _has_won_the_comparison(world, truth, node)):
+                raise Violated(f"closed port: {truth.describe()} takes no records while node {node} cannot be reached")
+            world.excuse("closed port: the leader stays, because the restarted replicas have shorter logs")
 
     world.engine.after(PROOF_S, judge)
 
 
+def _has_won_the_comparison(world: PopulatedWorld, truth: Truth, node: int) -> bool:
+    """Whether this node leads alone, and each possible successor has restarted with a shorter log (C8, C12)."""
+    state = truth.newest
+    assert state is not None
+    if state.isr != [node] or not state.elr or not set(state.elr) <= set(state.restarted):
+        return False
+    ends = {host: world.judge.replica(host, truth).here.end for host in (node, *state.elr)}
+    return all(ends[host] < ends[node] for host in state.elr)
+
+
 class Firewalls(Faults):
     """The port of a leader's host stays closed until the calm."""
+
+    _restarted_early = False
 
     def begin(self) -> None:
         world, chance, leader = self.world, self.engine.random, self.leader()
@@ -67,14 +87,15 @@ class Firewalls(Faults):
         if story == "restart":
             self.kill_tree(host)
         for place, number in enumerate(chance.sample(others, 2) if story == "rolling" else ()):
-            self.engine.after(ROLLING_S + place * EACH_S, self._restart, number)
+            self.engine.after(ROLLING_S + place * EACH_S, self._restart, number, host.number)
         if world.settings.firewall == "mixed":
             super().begin()
         else:
-            self.engine.after(LIMIT_S - PROOF_S, require_writes, world, host.number)
+            self.engine.after(LIMIT_S - PROOF_S, lambda: require_writes(world, host.number, self._restarted_early))
             self.engine.at(self.until, self.heal)
 
-    def _restart(self, number: int) -> None:
+    def _restart(self, number: int, closed: int) -> None:
+        self._restarted_early |= closed not in unreachable_nodes(self.world.judge.image)
         self.world.note(f"host {number} restarts")
         self.world.hosts[number].stop_tree()
         self.engine.after(0.5, self.world.hosts[number].start)
