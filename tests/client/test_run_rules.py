@@ -33,7 +33,7 @@ from logeion.wire.errors import (
 )
 from logeion.wire.records import Record, build_batch
 from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, FakeCluster
-from tests.sim.consumer_world import _Loop
+from tests.harness.skipping_clock import SkippingLoop
 
 A, B = TopicPartition("a", 0), TopicPartition("a", 1)
 LONG_S = 200.0
@@ -46,7 +46,10 @@ def on_a_fake_clock(test):
             async with asyncio.timeout(1000):
                 await test(**fixtures)
 
-        with asyncio.Runner(loop_factory=_Loop) as runner, mock.patch.object(clock, "now", runner.get_loop().time):
+        with (
+            asyncio.Runner(loop_factory=SkippingLoop) as runner,
+            mock.patch.object(clock, "now", runner.get_loop().time),
+        ):
             runner.run(in_time())
 
     return wrapper

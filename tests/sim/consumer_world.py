@@ -18,7 +18,6 @@ import contextlib
 import itertools
 import logging
 import random
-import selectors
 import sys
 from collections.abc import Callable, Iterable
 from types import SimpleNamespace
@@ -45,6 +44,7 @@ from logeion.wire.errors import (
     UnknownMemberIdError,
 )
 from tests.client.fakes import FakeCluster
+from tests.harness.skipping_clock import SkippingLoop
 from tests.sim.world.client_loop import _Future, _Task
 from tests.sim.world.engine import Violated
 
@@ -66,24 +66,12 @@ EXCHANGE: Any = SimpleNamespace(
 )
 
 
-class _Clock(selectors.DefaultSelector):
-    now = 0.0
-
-    def select(self, timeout: float | None = None) -> list[Any]:
-        assert timeout is not None, "every task waits for ever"
-        self.now += timeout + 1e-6
-        return []
-
-
-class _Loop(asyncio.SelectorEventLoop):
-    """Skips every wait."""
+class _Loop(SkippingLoop):
+    """Numbers its futures, so that a seed can be replayed."""
 
     def __init__(self) -> None:
-        self.numbers, self._clock = itertools.count(), _Clock()
-        super().__init__(self._clock)
-
-    def time(self) -> float:
-        return self._clock.now
+        self.numbers = itertools.count()
+        super().__init__()
 
     def create_future(self) -> Any:
         return _Future(loop=self)
