@@ -11,6 +11,7 @@ import argparse
 import itertools
 import resource
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -38,7 +39,7 @@ WITHIN_S = 600.0
 # Each further group may cost this much more than the first ones, because measurements vary. So may a commit's delay.
 SPREAD = 1.5
 COMMITS = 3
-UNCOPIED = 1_000
+UNCOPIED, FEW = 1_000, 10_000
 FIRST = logeion.TopicPartition("orders", 0)
 COLUMNS = ["idle groups", "describe all, s", "its CPU at the node, ms a group", "backup's CPU, ms a group"]
 COLUMNS += ["commit without them, s", "commit while they are compared and copied, s", "commit afterwards, s"]
@@ -79,9 +80,12 @@ def start_and_settle(broker: Broker) -> None:
     until(is_at_rest, WITHIN_S, "the node's rest")
 
 
-def backup_cpu_s(broker: Broker) -> float:
-    """The CPU time of the node and of the command."""
+def backup_cpu_s(broker: Broker, groups: int) -> float:
+    """The CPU time of the node and of the command. A backup of few groups is short, so the median of three counts."""
+    return statistics.median(one_backup_cpu_s(broker) for _ in range(3 if groups <= FEW else 1))
 
+
+def one_backup_cpu_s(broker: Broker) -> float:
     def cpu_s() -> float:
         return cpu_seconds(broker.pid) + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
@@ -129,7 +133,7 @@ def measure(groups: int, baseline: str | None) -> tuple[Figures, float | None]:
             for number in range(80):
                 producer.send("orders", b"{}", partition=number % 8)
         commit(source.bootstrap, [("live", "orders", 1)])
-        empty_s = backup_cpu_s(source)
+        empty_s = backup_cpu_s(source, 0)
         mirror = [*PROGRAM, "mirror", "create", "main", "--from", source.bootstrap, "-b", standby.bootstrap]
         subprocess.run(mirror, check=True, capture_output=True)
         commit_delay_s()
@@ -144,11 +148,11 @@ def measure(groups: int, baseline: str | None) -> tuple[Figures, float | None]:
             shutil.copytree(source.data, other.data)
             other.program = [baseline]
             start_and_settle(other)
-            baseline_ms = 1000 * (backup_cpu_s(other) - empty_s) / groups
+            baseline_ms = 1000 * (backup_cpu_s(other, groups) - empty_s) / groups
             other.stop()
         start_and_settle(source)
         describe_s, node_s = describe_all(source, groups)
-        backup_s = backup_cpu_s(source) - empty_s
+        backup_s = backup_cpu_s(source, groups) - empty_s
         standby.start(WITHIN_S)
         commit_delay_s()
         during = [commit_delay_s()]
