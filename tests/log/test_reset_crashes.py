@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import count
+from unittest import mock
 
 import pytest
 
@@ -92,6 +94,38 @@ def test_a_start_that_completes_a_reset_may_crash_too() -> None:
         except Crash:
             images |= {left.image(): left for left in after_crashes(disk)}
     assert {(log.start_offset, log.end_offset) for log in map(replica, images.values())} == {(2, 2)}
+
+
+def killed_before_the_state_is_synced(change: Callable[[Log], object]) -> MemoryDisk:
+    log = filled(disk := MemoryDisk(), 3, 8)
+    log.state.persist_log_start(START)
+
+    def sync(fd: int, name: str, honest=log.store.sync) -> None:
+        if name == names.STATE:
+            raise Crash
+        honest(fd, name)
+
+    with pytest.raises(Crash), mock.patch.object(log.store, "sync", sync):
+        change(log)
+    return disk.fork()
+
+
+def test_a_trim_that_is_repeated_after_a_kill_outlasts_a_power_cut() -> None:
+    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7))
+    assert replica(disk).delete_records_before(7) == 7
+    assert {replica(left).start_offset for left in after_crashes(disk)} == {7}
+
+
+@pytest.mark.parametrize("offset", [START, 7])
+def test_a_reset_that_is_repeated_after_a_kill_may_lose_power(offset: int) -> None:
+    killed = killed_before_the_state_is_synced(lambda log: log.clear_and_start_at(offset))
+    for steps in count():
+        log = replica(disk := killed.fork())
+        disk.crash_at = disk.steps + steps
+        with contextlib.suppress(Crash):
+            log.clear_and_start_at(offset)
+            break
+        assert {replica(left).start_offset for left in after_crashes(disk)} <= {START, offset}, steps
 
 
 def test_a_first_segment_that_is_lost_after_a_reset_is_damage() -> None:
