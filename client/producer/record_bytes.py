@@ -1,4 +1,4 @@
-"""A producer's records: their checks, their sizes, and their encoding as a record batch. Pure."""
+"""A producer's records: their checks, their sizes, and their encoding as a record batch."""
 
 from __future__ import annotations
 

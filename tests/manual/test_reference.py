@@ -173,7 +173,8 @@ def test_the_stated_defaults_of_client_options_are_those_of_the_code() -> None:
     assert len(stated) > 30
     for title, name, default in stated:
         if title in signatures:
-            taken = inspect.signature(signatures[title]).parameters
+            # A connection only hands this setting to its producers.
+            taken = inspect.signature(Producer if name == "max_request_size" else signatures[title]).parameters
             assert default == (taken[name].default if name in taken else 1000 * taken[in_seconds[name]].default), name
         else:
             written = re.findall(rf'"{name}"[,:] (\(.*?\)|"\w+"|True|False|\d[\d_ *]*)', source)

@@ -19,6 +19,11 @@ from logeion.actors.settings.sections import GroupsSection
 from logeion.wire import errors
 
 TOPIC_ID = "0" * 31 + "1"
+TRANSACTION = m.InTransaction(producer_id=1, producer_epoch=0, enlisted_at=0)
+
+
+def at(offset: int, **more: Any) -> list[m.OffsetToCommit]:
+    return [m.OffsetToCommit(topic="t", partition=0, offset=offset, **{"topic_id": TOPIC_ID} | more)]
 
 
 def subscription(*topics: str) -> bytes:

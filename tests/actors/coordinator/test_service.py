@@ -30,7 +30,7 @@ from logeion.wire.errors import (
     KafkaStorageError,
     NotEnoughReplicasError,
 )
-from tests.actors.group_index.test_pending import TRANSACTION, at
+from tests.actors.coordinator.test_machine import TRANSACTION, at
 from tests.harness.async_polling import until
 from tests.harness.error_codes import Code
 

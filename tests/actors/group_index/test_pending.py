@@ -10,14 +10,9 @@ from logeion.actors import messages as m
 from logeion.actors.coordinator.stored import Stored
 from logeion.actors.group_index.pending import Pending
 from logeion.wire import errors
-from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
+from tests.actors.coordinator.test_machine import TOPIC_ID, TRANSACTION, Driver, at
 
 UNKNOWN, ILLEGAL = errors.UnknownMemberIdError.code, errors.IllegalGenerationError.code
-TRANSACTION = m.InTransaction(producer_id=1, producer_epoch=0, enlisted_at=0)
-
-
-def at(offset: int, **more: Any) -> list[m.OffsetToCommit]:
-    return [m.OffsetToCommit(topic="t", partition=0, offset=offset, **{"topic_id": TOPIC_ID} | more)]
 
 
 def commit(group: Driver, member_id: str = "", generation: int = -1, **more: Any) -> int:
