@@ -30,7 +30,7 @@ PREFIX = "LOGEION_"
 VOTERS_MAX = 9
 FILE_BYTES_MAX, DEPTH_MAX = 4 << 20, 100
 # The parser's time and memory grow with the square of a key's parts, so such a key is refused before it runs.
-_DEEP_KEY = rf"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){{{DEPTH_MAX}}}"""
+_DEEP_KEY = rf"""(?:\.[ \t]*+(?:[\w-]++|"[^"\\\n]*+(?:\\.[^"\\\n]*+)*"|'[^'\n]*+')[ \t]*+){{{DEPTH_MAX}}}"""
 # A password is before the host. An @ after the host and its port belongs to the path.
 _URL_WITH_PATH = r"\w+://(\[[^/@]*\]|[^/@:]+)(:\d+)?/"
 
