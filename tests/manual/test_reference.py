@@ -25,6 +25,7 @@ from docs.tools import reference
 from logeion.actors.settings.resources import TABLES
 from logeion.cli.main import cli
 from logeion.client import Cluster, Consumer, Producer, settings
+from logeion.client.producer.producer import REQUEST_BYTES_MAX
 from logeion.testing import secured_broker
 from logeion.wire.mirrors import MirrorDefinition, Source
 from tests.harness.broker import running_broker
@@ -172,9 +173,10 @@ def test_the_stated_defaults_of_client_options_are_those_of_the_code() -> None:
     ]
     assert len(stated) > 30
     for title, name, default in stated:
-        if title in signatures:
-            # A connection only hands this setting to its producers.
-            taken = inspect.signature(Producer if name == "max_request_size" else signatures[title]).parameters
+        if name == "max_request_size":  # a connection only hands it to its producers
+            assert default == REQUEST_BYTES_MAX
+        elif title in signatures:
+            taken = inspect.signature(signatures[title]).parameters
             assert default == (taken[name].default if name in taken else 1000 * taken[in_seconds[name]].default), name
         else:
             written = re.findall(rf'"{name}"[,:] (\(.*?\)|"\w+"|True|False|\d[\d_ *]*)', source)
