@@ -124,9 +124,11 @@ def _apply_kafka_variables(loaded: Loaded, given: Mapping[str, str], tries_ports
         if listeners:
             loaded = _warn(loaded, f"Kafka's listeners ({', '.join(listeners)}) have no effect: {error}")
     settings = set(map(to_dotted_name, (*read, *limits, *of_acls, *listeners)))
-    loaded = _warn(loaded, *conflict_warnings(given, settings, version))
+    of_directory = set(map(to_dotted_name, LOG_DIR_VARIABLES))
+    has_won = version == RULES_VERSION and directory.parent in map(Path, log_dirs_from_environment(environment))
+    loaded = _warn(loaded, *conflict_warnings(given, settings | of_directory if has_won else settings, version))
     if directory.parent in map(Path, log_dirs_from_environment(given)):
-        settings.update(map(to_dotted_name, LOG_DIR_VARIABLES))
+        settings |= of_directory
     rest = {
         name: text
         for name, text in given.items()

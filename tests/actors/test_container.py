@@ -452,6 +452,7 @@ def test_a_new_directory_is_in_the_volume_of_the_variable_that_wins(start, tmp_p
     for mounts, used in (([first, second], first), ([second], second)):
         loaded = start(OWN, mounts=mounts, KAFKA_LOG_DIRS=first, KAFKA_CFG_LOG_DIRS=second)
         assert loaded.config.node.data_dir == f"{used}/logeion"
+        assert (f"KAFKA_CFG_LOG_DIRS={second} differ, and the first wins" in str(loaded.warnings)) == (used == first)
 
 
 def test_a_directory_with_an_empty_mark_keeps_the_rules_of_its_release(start, volume, monkeypatch):
