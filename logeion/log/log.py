@@ -171,7 +171,7 @@ class Log:
         with self._guard_truncation():
             self._truncation.finish_interrupted_reset(opened.found.log_start, self._now_ms)
         if not (self.was_clean or after_host_crash):
-            self.state.sync_interrupted_log_start()
+            self.retention.sync_interrupted_log_start()
         # A repair, recovery or an interrupted truncation may have shortened the log.
         cleaner_checkpoint.reset_if_above(store, self.end_offset)
         if failure is not None:

@@ -96,8 +96,10 @@ def test_a_start_that_completes_a_reset_may_crash_too() -> None:
     assert {(log.start_offset, log.end_offset) for log in map(replica, images.values())} == {(2, 2)}
 
 
-def killed_before_the_state_is_synced(change: Callable[[Log], object]) -> MemoryDisk:
+def killed_before_the_state_is_synced(change: Callable[[Log], object], *, tiered: bool = False) -> MemoryDisk:
     log = filled(disk := MemoryDisk(), 3, 8)
+    if tiered:
+        log.set_tier_id("a")
     log.state.persist_log_start(START)
 
     def sync(fd: int, name: str, honest=log.store.sync) -> None:
@@ -110,10 +112,20 @@ def killed_before_the_state_is_synced(change: Callable[[Log], object]) -> Memory
     return disk.fork()
 
 
-def test_a_trim_that_is_repeated_after_a_kill_outlasts_a_power_cut() -> None:
-    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7))
+@pytest.mark.parametrize("tiered", [False, True])
+def test_a_trim_that_is_repeated_after_a_kill_outlasts_a_power_cut(tiered: bool) -> None:
+    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7), tiered=tiered)
     assert replica(disk).delete_records_before(7) == 7
     assert {replica(left).start_offset for left in after_crashes(disk)} == {7}
+
+
+def test_only_a_full_disk_lets_a_log_open_with_an_unsynced_start() -> None:
+    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7))
+    disk.fail("sync", names.STATE, errno.EIO)
+    with pytest.raises(StorageError):
+        replica(disk)
+    disk.fail("sync", names.STATE, errno.ENOSPC)
+    assert replica(disk).start_offset == 7
 
 
 @pytest.mark.parametrize("offset", [START, 7])

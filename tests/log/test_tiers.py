@@ -340,6 +340,15 @@ def test_both_files_have_the_log_start_before_an_interrupted_deletion_removes_se
     assert offsets(reopen_without_state_file(disk)) == (5, 5, 8)
 
 
+def test_a_start_syncs_a_trim_of_remote_records_that_a_kill_has_interrupted() -> None:
+    log = offload(filled(disk := MemoryDisk()))
+    log.state._overwrite_state_file(3, 4)
+    disk.crash_process()
+    assert opened(disk).delete_records_before(3) == 3
+    disk.crash_host("lost", "kept")
+    assert offsets(opened(disk)) == (3, 4, 8)
+
+
 def test_a_state_file_that_is_lost_on_a_full_disk_is_damage_and_moves_no_log_start() -> None:
     disk = MemoryDisk()
     log = filled(disk)

@@ -67,6 +67,24 @@ class Retention:
             self._remove_segments_below_start()
         return self._segments.start
 
+    def sync_interrupted_log_start(self) -> None:
+        """After a crash of the process: sync a log start that only the state file has. Raises ``StorageError``."""
+        store, start = self._segments.store, self._segments.start
+        if self._tier.is_enabled:
+            is_synced = not self._tier.is_file_stale
+        else:
+            is_synced = start <= self._segments.by_base.peekitem(0)[0] or start == store.read_decoded(
+                names.LOG_START, checkpoints.decode_offset_checkpoint
+            )
+        if is_synced:
+            return
+        try:
+            self._state.persist_log_start(start)
+        except StorageError as error:
+            if not is_disk_full(error):  # a log must open there, so that retention can make room
+                raise
+            store.record_warning(str(error))
+
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``delete_expired_segments`` would change files. A log at rest stays at rest."""
         if self._segments.is_file_purge_due(now_ms) or self.first_segment_is_obsolete() or self._tier.is_file_stale:

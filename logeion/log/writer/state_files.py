@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from logeion.wire.errors import FencedLeaderEpochError, StorageError
 
 from ..disk.segments import Segments
@@ -125,16 +123,6 @@ class StateFiles:
         """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
         self._overwrite_state_file(offset, self._segments.floor)
         self._store.sync(self._fd, names.STATE)
-
-    def sync_interrupted_log_start(self) -> None:
-        """After a crash of the process: sync a log start that only the state file has. Its sync may not have run."""
-        start = self._segments.start
-        if start <= self._segments.by_base.peekitem(0)[0]:
-            return
-        if start > (self._store.read_decoded(names.LOG_START, checkpoints.decode_offset_checkpoint) or 0):
-            # A log must open on a disk that takes no write.
-            with contextlib.suppress(StorageError):
-                self.persist_log_start(start)
 
     def persist_local_floor(self, floor: int) -> None:
         """Sync a higher floor before segments go. Raises ``StorageError``."""
