@@ -125,7 +125,7 @@ def _apply_kafka_variables(loaded: Loaded, given: Mapping[str, str], tries_ports
             loaded = _warn(loaded, f"Kafka's listeners ({', '.join(listeners)}) have no effect: {error}")
     settings = set(map(to_dotted_name, (*read, *limits, *of_acls, *listeners)))
     of_directory = set(map(to_dotted_name, LOG_DIR_VARIABLES))
-    has_won = version == RULES_VERSION and directory.parent in map(Path, log_dirs_from_environment(environment))
+    has_won = version >= 2 and directory.parent in map(Path, log_dirs_from_environment(environment))
     loaded = _warn(loaded, *conflict_warnings(given, settings | of_directory if has_won else settings, version))
     if directory.parent in map(Path, log_dirs_from_environment(given)):
         settings |= of_directory

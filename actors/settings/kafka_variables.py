@@ -54,7 +54,7 @@ def conflict_warnings(environment: Mapping[str, str], settings: Collection[str],
     """A warning for each of these settings that has two values. It shows them, so none may be a secret."""
     return [
         f"{first}={environment[first]} and {second}={environment[second]} differ, and the "
-        f"{'first' if version >= 2 else 'second'} wins: remove one"
+        f"{'first' if version >= 2 else 'second'} wins: remove {second if version >= 2 else first}"
         for first, second in _find_conflicts(environment).items()
         if to_dotted_name(first) in settings
     ]
