@@ -65,6 +65,8 @@ def _has_won_the_comparison(world: PopulatedWorld, truth: Truth, node: int) -> b
     """Whether this node leads alone, and each possible successor has restarted with a shorter log (C8, C12)."""
     state = truth.newest
     assert state is not None
+    if node not in unreachable_nodes(world.judge.image):
+        return False
     if state.isr != [node] or not state.elr or not set(state.elr) <= set(state.restarted):
         return False
     ends = {host: world.judge.replica(host, truth).here.end for host in (node, *state.elr)}
