@@ -89,7 +89,7 @@ def test_every_public_function_names_an_argument_of_a_wrong_type(bootstrap, topi
             right = dict.fromkeys(("name", "topic", "group", "transactional_id", "password"), topic)
             right |= {"offsets": {}, "positions": {}, "values": {}, "partitions": [], "tp": where, "paused": True}
             right |= {"start": Start("start"), "cluster": aclient.cluster, "request": apis.MetadataRequest()}
-            right |= {"value": b"", "key": b"", "callback": print}
+            right |= {"value": b"", "key": b"", "callback": print, "handler": print}
             right |= {"definition": MirrorDefinition(name="m", source=Source(bootstrap))}
             faults, tried = [], 0
             for kind, function in public_callables():
