@@ -445,6 +445,8 @@ def test_the_overview_names_the_findings_that_it_has_no_room_to_explain(page: Pa
 
 def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:
     nodes.topic(3)
+    # Other tests leave readers behind, which become findings after a while.
+    page.route("**/api/attention*", lambda route: route.fulfill(json={"rows": [], "total": 0, "complete": True}))
     page.goto("/")
     expect(page.locator("#health")).to_have_text("Healthy")
     since_ms = int(time.time() * 1000)
