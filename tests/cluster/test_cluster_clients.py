@@ -319,6 +319,7 @@ KAFKAS_TOOLS = {
 }
 
 
+@pytest.mark.release
 def test_kafkas_own_tools_move_replicas_and_leaders_and_see_the_quorum(cluster: Cluster, tmp_path: Any) -> None:
     need_java()
     create_topic(cluster.bootstrap, "tooled", 1, 3, IN_SYNC)

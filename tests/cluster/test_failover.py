@@ -82,7 +82,7 @@ def patient(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> None:
     """The positive control: the leader's node dies with records that its stopped followers never got."""
     cluster = patient

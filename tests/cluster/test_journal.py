@@ -38,7 +38,7 @@ def links(broker):
     return sorted(broker.data.glob("t-*/*.journal"))
 
 
-@pytest.mark.parametrize("rebooted", [True, False])
+@pytest.mark.parametrize("rebooted", [True, pytest.param(False, marks=pytest.mark.release)])
 def test_records_that_only_the_journal_has_are_served_by_another_number_of_workers(tmp_path, monkeypatch, rebooted):
     monkeypatch.setenv("LOGEION_NODE__WORKERS", "2")
     with running_broker(tmp_path) as broker:

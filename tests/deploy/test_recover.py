@@ -181,7 +181,7 @@ def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledge
     assert values(site.bootstrap, "orders") == [b"on two nodes"]
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(site: Site) -> None:
     site.wait_healthy()
     # Only a quorum can record this stop. Otherwise node 3 would count as live for a while, and get a replica of "late".
@@ -249,7 +249,7 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     assert not (site.folder / "data-2/orders-0" / names.UNCOMPARED).exists()
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_two_survivors_outlast_a_new_cluster_of_empty_voters_and_recover(tmp_path: Path) -> None:
     site = Site(tmp_path, "abcd", SETTINGS, voters=3)
     try:

@@ -88,7 +88,7 @@ def our_windows(case: Case) -> tuple[list[Final], list[int]]:
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["tumbling", "hopping", "session"])
+@pytest.mark.parametrize("kind", [pytest.param("tumbling", marks=pytest.mark.release), "hopping", "session"])
 def test_the_final_windows_equal_those_of_kafka_streams(kind: str, tmp_path: Path) -> None:
     cases, seen = [generated(kind, seed) for seed in range(CASES)], Counter[str]()
     for case, kafkas in zip(cases, kafkas_windows(cases, tmp_path, longer_retention_ms=1), strict=True):

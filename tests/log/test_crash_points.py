@@ -227,8 +227,8 @@ def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
         ("delete", "host"),
         ("delete-journal", "host"),
         ("compact", "host"),
-        ("compact-journal", "host"),
-        ("delete-journal", "volume"),
+        pytest.param("compact-journal", "host", marks=pytest.mark.release),
+        pytest.param("delete-journal", "volume", marks=pytest.mark.release),
     ],
 )
 def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(run: str, lost: str) -> None:

@@ -194,7 +194,7 @@ def values() -> list[Any]:
 
 @pytest.mark.oracle
 @pytest.mark.parametrize(
-    "seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.second_tier)], ids=["seeds", "seeds-more"]
+    "seeds", [range(40), pytest.param(range(40, 600), marks=pytest.mark.release)], ids=["seeds", "seeds-more"]
 )
 def test_a_schema_that_passes_takes_every_value_that_the_old_one_took(seeds: range) -> None:
     passed = refused = shown = 0

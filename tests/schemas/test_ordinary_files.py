@@ -73,7 +73,7 @@ def test_a_json_schema_keeps_its_text_and_its_meaning(document: Any, good: Any, 
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("inline", [False, True])
+@pytest.mark.parametrize("inline", [False, pytest.param(True, marks=pytest.mark.release)])
 @pytest.mark.parametrize("tagged", [False, True])
 def test_a_tree_with_many_kinds_of_node_can_change(inline: bool, tagged: bool) -> None:
     def tree(kinds: int, size: str) -> Any:

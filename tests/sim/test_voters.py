@@ -24,6 +24,7 @@ def have_moved(worlds: list[ClusterWorld]) -> bool:
     return far and sum(len(world.quorum.sets) > 1 for world in worlds) > len(worlds) // 2
 
 
+@pytest.mark.release
 def test_the_quorum_moves_and_ends_whole() -> None:
     events = (
         "becomes a voter",

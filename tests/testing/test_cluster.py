@@ -164,6 +164,7 @@ def test_a_failure_brings_log_topics_and_actors_of_the_cluster(pytester: pytest.
     result.stdout.fnmatch_lines(["orders:", "*0* @ 0 None: b'a value to be seen'", "*partition/orders-0 *running*"])
 
 
+@pytest.mark.release
 def test_each_worker_of_xdist_has_a_cluster_of_its_own(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

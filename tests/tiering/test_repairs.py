@@ -149,6 +149,7 @@ def test_health_and_the_console_warn_of_records_that_the_store_has_set_aside(nod
     assert httpx.get(f"http://127.0.0.1:{port}/api/overview", timeout=WAIT_S).json()["set_aside"] == [warning]
 
 
+@pytest.mark.release
 def test_a_replica_is_added_to_a_partition_with_75_000_producer_ids(tmp_path: Path, store: Path) -> None:
     batches = b"".join(append_recent_batch(b"", sequence, 0, 0) for sequence in range(REMEMBERED))
     producers = dict.fromkeys(range(75_000), Producer(0, batches, int(time.time() * 1000)))
