@@ -125,7 +125,50 @@ def test_only_a_full_disk_lets_a_log_open_with_an_unsynced_start() -> None:
     with pytest.raises(StorageError):
         replica(disk)
     disk.fail("sync", names.STATE, errno.ENOSPC)
-    assert replica(disk).start_offset == 7
+    log = replica(disk)
+    assert log.start_offset == 7
+    disk.fail("sync", names.STATE, errno.ENOSPC)
+    with pytest.raises(StorageError):
+        log.delete_records_before(7)
+    assert log.delete_records_before(7) == 7
+    assert {replica(left).start_offset for left in after_crashes(disk)} == {7}
+
+
+@pytest.mark.parametrize("tiered", [False, True])
+def test_a_start_writes_an_interrupted_trim_into_both_files(tiered: bool) -> None:
+    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7), tiered=tiered)
+    replica(disk)
+    (left := disk.fork()).unlink(f"{DIRECTORY}/{names.STATE}")
+    assert replica(left).start_offset == 7
+
+
+@pytest.mark.parametrize(
+    ("cut", "offset"), [(Log.clear_and_start_at, 2), (Log.clear_and_start_at, START), (Log.truncate, 7)]
+)
+def test_offsets_that_fell_before_a_kill_do_not_return_with_a_power_cut(
+    cut: Callable[[Log, int], object], offset: int
+) -> None:
+    for steps in count():
+        log = filled(killed := MemoryDisk(), 3, 8)
+        log.state.persist_log_start(START)
+        killed.crash_at = killed.steps + steps
+        with contextlib.suppress(Crash):
+            cut(log, offset)
+            break
+        try:
+            log = replica(disk := killed.fork())
+        except DamageError:
+            assert cut is Log.truncate  # the log ends below its watermark, so the replica is copied anew
+            continue
+        if log.end_offset != offset:
+            cut(log, offset)
+        log.become_leader(2)
+        while log.end_offset < 10:
+            append(log, b"new")
+        log.sync()
+        for log in map(replica, after_crashes(disk)):
+            assert log.start_offset == min(START, offset), steps
+            assert log.high_watermark <= offset, steps
 
 
 @pytest.mark.parametrize("offset", [START, 7])

@@ -30,6 +30,7 @@ ROLLED = "rolled"
 CLEAN_SHUTDOWN = ".kafka_cleanshutdown"
 LOG_START = "log-start-offset-checkpoint"
 # Exists while a reset lowers the log start. It has the new start, in the format of ``synced-end``.
+# It is empty while only the high watermark falls.
 LOWER_START = "lower-log-start"
 CLEANER = "cleaner-offset-checkpoint"
 STATE = "partition-state"

@@ -102,7 +102,7 @@ class StateFiles:
         """Write epoch, high watermark and log start, in place and without sync.
 
         They must survive a crash of the process, not of the host. After a host crash an older state may come back. Its
-        offsets are lower, which does no harm. Only after a cut they may be higher: see ``persist_after_truncation``.
+        offsets are lower, which does no harm. Only after a cut they may be higher: see ``persist_lowered_offsets``.
         """
         self._segments.ownership.check_current_thread()
         try:
@@ -111,13 +111,21 @@ class StateFiles:
             # The file then has an older state, which a start can handle.
             self._store.record_warning(str(error))
 
-    def persist_after_truncation(self) -> None:
-        """Write and sync the state after a cut below the high watermark or log start, before new records are appended.
+    def persist_lowered_offsets(self, start: int) -> None:
+        """Write and sync a state whose high watermark or log start has fallen, before new records are appended.
 
         Otherwise a power cut could bring back the old, higher offsets. New records below the old log start would then
-        be hidden, and those below the old high watermark would count as committed. Raises ``StorageError``.
+        be hidden, and those below the old high watermark would count as committed. After a kill before the sync, the
+        state looks finished. So ``LOWER_START`` exists meanwhile, empty unless a reset has written it, and the next
+        start repeats the sync. Raises ``StorageError``.
         """
-        self.persist_log_start(self._segments.start)
+        store = self._store
+        is_marked = store.files.exists(store.file_path(names.LOWER_START))
+        if not is_marked:
+            store.replace_file(names.LOWER_START, b"", durable=False)
+        self.persist_log_start(start)
+        if not is_marked:
+            store.unlink(names.LOWER_START)
 
     def persist_log_start(self, offset: int) -> None:
         """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
