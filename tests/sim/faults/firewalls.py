@@ -62,15 +62,14 @@ def require_writes(world: PopulatedWorld, node: int, restarted_early: bool = Fal
 
 
 def _has_won_the_comparison(world: PopulatedWorld, truth: Truth, node: int) -> bool:
-    """Whether this node leads alone, and each possible successor has restarted with a shorter log (C8, C12)."""
+    """Whether this node leads alone, and its only possible successor has restarted with a shorter log (C8, C12)."""
     state = truth.newest
     assert state is not None
     if node not in unreachable_nodes(world.judge.image):
         return False
-    if state.isr != [node] or not state.elr or not set(state.elr) <= set(state.restarted):
+    if state.isr != [node] or len(state.elr) != 1 or state.elr[0] not in state.restarted:
         return False
-    ends = {host: world.judge.replica(host, truth).here.end for host in (node, *state.elr)}
-    return all(ends[host] < ends[node] for host in state.elr)
+    return world.judge.replica(state.elr[0], truth).here.end < world.judge.replica(node, truth).here.end
 
 
 class Firewalls(Faults):
