@@ -55,7 +55,6 @@ def test_a_silent_node_is_decommissioned_once_it_is_fenced(tmp_path):
         nodes.kill(2)
 
 
-@pytest.mark.release
 def test_a_silent_node_that_stays_listed_is_not_decommissioned(tmp_path, monkeypatch):
     with served(tmp_path, "ab", "[controller]\nsession_ms = 600000") as nodes:
         monkeypatch.setattr(job, "confirm_or_abort", lambda *_, **__: freeze(nodes, 2))
