@@ -134,6 +134,13 @@ def test_only_a_full_disk_lets_a_log_open_with_an_unsynced_start() -> None:
     assert {replica(left).start_offset for left in after_crashes(disk)} == {7}
 
 
+def test_a_trim_that_a_start_has_synced_needs_no_room_for_a_new_file() -> None:
+    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7))
+    disk.capacity = disk.used()
+    assert replica(disk).delete_records_before(7) == 7
+    assert {replica(left).start_offset for left in after_crashes(disk)} == {7}
+
+
 @pytest.mark.parametrize("tiered", [False, True])
 def test_a_start_writes_an_interrupted_trim_into_both_files(tiered: bool) -> None:
     disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7), tiered=tiered)

@@ -46,7 +46,7 @@ class Retention:
     unfinished: bool = False
     # The active segment of a tiered log, and since when it has records.
     _filling: tuple[Segment, int] | None = None
-    # Whether a full disk has kept ``sync_interrupted_log_start`` from its work. A trim must then do that.
+    # Whether a full disk has refused the state's sync in ``sync_interrupted_log_start``. A trim must then repeat it.
     _is_start_unsynced: bool = False
 
     def delete_records_before(self, offset: int) -> int:
@@ -63,19 +63,21 @@ class Retention:
             self._move_log_start(offset)
             self._remove_segments_below_start()
         elif self._is_start_unsynced:
-            self._persist_log_start(self._segments.start)
+            self._state.persist_log_start(self._segments.start)
+            self._is_start_unsynced = False
         return self._segments.start
 
     def _persist_log_start(self, offset: int) -> None:
         """Sync both files that have the log start."""
         if self._tier.is_enabled:
             self._tier.advance_log_start(offset)
-        else:
-            store = self._segments.store
-            self._state.persist_log_start(offset)
-            store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(offset), durable=True)
-            store.sync_directory()
+            self._is_start_unsynced = False
+            return
+        store = self._segments.store
+        self._state.persist_log_start(offset)
         self._is_start_unsynced = False
+        store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(offset), durable=True)
+        store.sync_directory()
 
     def sync_interrupted_log_start(self) -> None:
         """After a crash of the process: sync a log start that only the state file has. Raises ``StorageError``."""
@@ -88,13 +90,13 @@ class Retention:
             )
         if is_synced:
             return
+        self._is_start_unsynced = True
         try:
             self._persist_log_start(start)
         except StorageError as error:
             # A log must open on a full disk, so that retention can make room.
             if self._durability.failed is not None or not is_disk_full(error):
                 raise
-            self._is_start_unsynced = True
             store.record_warning(str(error))
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
