@@ -5,17 +5,28 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from itertools import product
 from pathlib import Path
+from typing import get_args
 
 import logeion
 from logeion.actors import messages as m
-from logeion.actors.metadata.image import MetadataImage
+from logeion.actors.metadata.image import MetadataImage, Topic
 from logeion.actors.metadata.security import Acl, AclChanged
-from logeion.actors.node.monitor.groups_api import VIEWS_MAX, Listed, _Gathered
+from logeion.actors.node.monitor.groups_api import (
+    VIEWS_MAX,
+    Listed,
+    _Gathered,
+    _group_row,
+    _list_with_row,
+    _make_list_entry,
+)
 from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, EVERYTHING, GROUP, Access, Permissions
 from logeion.actors.settings.sections import AclsSection
 from logeion.console import http_client, tokens
+from logeion.progress.states import Activity
+from logeion.progress.verdict import History
 from logeion.wire.acls import PatternType, Permission
 from logeion.wire.receipts import receipt_group_name
 from tests.harness.polling import until
@@ -45,6 +56,29 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
         assert again == whole == first and again is not whole
 
     asyncio.run(run())
+
+
+def test_a_group_has_the_same_place_in_the_list_with_and_without_its_verdict() -> None:
+    image = MetadataImage()
+    image.topics["id"] = Topic(topic_id="id", name="orders", partitions=dict.fromkeys((0, 1)))
+    logs = {("id", number): m.LogEnds("id", number, 0, 10, retention_ms=1000) for number in (0, 1)}
+    offsets, quick = Offsets(logs=logs, at_ms=2000, timestamps={("id", 0, 3): 1000}), 0
+    choices = {
+        "activity": get_args(Activity),
+        "standalone": (False, True),
+        "is_regular": (False, True),
+        "standstill_ms": (0, 100_000),
+        "silent_ms": (0, 100_000),
+    }
+    for values, first, offset in product(product(*choices.values()), (1, 2), (-1, 3)):
+        history = History(behind=True, pace=0.0, **dict(zip(choices, values, strict=True)))
+        histories = [("id", 0, history)] if offset >= 0 else []
+        group = m.GroupPositions("g", 0, {"id": [(0, offset)]}, histories=histories, first_partitions={"id": first})
+        entry = _make_list_entry(image, offsets, group, EVERYTHING)
+        whole = _list_with_row(group, _group_row(image, offsets, group, EVERYTHING))
+        assert (entry.order, entry.lag) == (whole.order, whole.lag), group
+        quick += entry.row is None and offset >= 0
+    assert quick
 
 
 def test_the_receipt_of_an_import_has_no_lag(logeion_broker, logeion_topic) -> None:

@@ -242,10 +242,8 @@ def _make_list_entry(
     name = group.group
     if not rights.allows(DESCRIBE, GROUP, name):
         return None
-    if group.members or any(_is_notable(entry[2]) for entry in group.histories) or is_receipt_group(name):
-        row = _group_row(image, offsets, group, rights)
-        order = (row.hidden, not (row.standstill_ms or row.at_risk), row.lag is not None, -(row.lag or 0), name)
-        return Listed(order, name, row.topics, group, row.lag, row)
+    if group.members or any(map(_needs_verdict, group.histories)) or is_receipt_group(name):
+        return _list_with_row(group, _group_row(image, offsets, group, rights))
     topics, lag, hidden, known = [], 0, False, True
     for topic_id, positions in group.topics.items():
         if (topic := image.topics.get(topic_id)) is None:
@@ -253,8 +251,12 @@ def _make_list_entry(
         if not rights.allows(DESCRIBE, TOPIC, topic.name):
             hidden = True
             continue
+        if len(topic.partitions) > group.first_partitions.get(topic_id, len(topic.partitions)):
+            return _list_with_row(group, _group_row(image, offsets, group, rights))
         topics.append(topic.name)
         for partition, offset in positions:
+            if offset < 0:
+                continue
             if log := offsets.logs.get((topic_id, partition)):
                 lag += log.bounds.lag(offset)
             else:
@@ -263,8 +265,16 @@ def _make_list_entry(
     return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group, lag if known else None)
 
 
-def _is_notable(history: History) -> bool:
-    return history.attempts > 0 or history.behind or history.began is not None
+def _list_with_row(group: m.GroupPositions, row: GroupRow) -> Listed:
+    order = (row.hidden, not (row.standstill_ms or row.at_risk), row.lag is not None, -(row.lag or 0), row.name)
+    return Listed(order, row.name, row.topics, group, row.lag, row)
+
+
+def _needs_verdict(entry: tuple[str, int, History]) -> bool:
+    """Whether this partition may stand still or be at risk, or has a lag that no commit tells."""
+    history = entry[2]
+    is_urgent = history.behind and (history.is_regular or history.standstill_ms > 0 or history.silent_ms > 0)
+    return is_urgent or history.attempts > 0 or history.began is not None
 
 
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:

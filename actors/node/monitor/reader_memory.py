@@ -54,7 +54,11 @@ class ReaderMemory:
 
     def restore_losses(self, group: GroupPositions, index: PartitionChanged, now_ms: int) -> GroupPositions:
         """The group with the skipped and missed offsets that only an earlier watch has seen."""
-        self._record_trouble(group, index, now_ms)
+        self._record_move(index, now_ms)
+        if not group.histories:
+            return group
+        if any(_is_in_trouble(row[2]) for row in group.histories):
+            self._troubles[index.partition] = index.leader_epoch, now_ms
         if group.share or not any(self._losses or row[2].skipped or row[2].missed for row in group.histories):
             return group
         committed = {(topic_id, n): offset for topic_id, found in group.topics.items() for n, offset in found}
@@ -89,13 +93,11 @@ class ReaderMemory:
             return None
         return known
 
-    def _record_trouble(self, group: GroupPositions, index: PartitionChanged, now_ms: int) -> None:
+    def _record_move(self, index: PartitionChanged, now_ms: int) -> None:
         if (known := self._troubles.get(index.partition)) and known[0] != index.leader_epoch:
             self._troubles[index.partition] = index.leader_epoch, known[1]
             if now_ms - known[1] < TROUBLE_MS:
                 self._settled_ms = now_ms + SETTLING_MS
-        if any(_is_in_trouble(row[2]) for row in group.histories):
-            self._troubles[index.partition] = index.leader_epoch, now_ms
 
 
 def _is_in_trouble(history: History) -> bool:
