@@ -65,18 +65,19 @@ def test_a_group_has_the_same_place_in_the_list_with_and_without_its_verdict() -
     offsets, quick = Offsets(logs=logs, at_ms=2000, timestamps={("id", 0, 3): 1000}), 0
     choices = {
         "activity": get_args(Activity),
+        "behind": (False, True),
         "standalone": (False, True),
         "is_regular": (False, True),
         "standstill_ms": (0, 100_000),
         "silent_ms": (0, 100_000),
     }
     for values, first, offset in product(product(*choices.values()), (1, 2), (-1, 3)):
-        history = History(behind=True, pace=0.0, **dict(zip(choices, values, strict=True)))
+        history = History(pace=0.0, **dict(zip(choices, values, strict=True)))
         histories = [("id", 0, history)] if offset >= 0 else []
         group = m.GroupPositions("g", 0, {"id": [(0, offset)]}, histories=histories, first_partitions={"id": first})
         entry = _make_list_entry(image, offsets, group, EVERYTHING)
         whole = _list_with_row(group, _group_row(image, offsets, group, EVERYTHING))
-        assert (entry.order, entry.lag) == (whole.order, whole.lag), group
+        assert (entry.order, entry.lag, entry.topics) == (whole.order, whole.lag, whole.topics), group
         quick += entry.row is None and offset >= 0
     assert quick
 

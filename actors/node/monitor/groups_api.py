@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from itertools import compress
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -248,15 +248,14 @@ def _make_list_entry(
     for topic_id, positions in group.topics.items():
         if (topic := image.topics.get(topic_id)) is None:
             continue
+        has_grown = len(topic.partitions) > group.first_partitions.get(topic_id, len(topic.partitions))
+        if has_grown or min(map(itemgetter(1), positions), default=-1) < 0:
+            return _list_with_row(group, _group_row(image, offsets, group, rights))
         if not rights.allows(DESCRIBE, TOPIC, topic.name):
             hidden = True
             continue
-        if len(topic.partitions) > group.first_partitions.get(topic_id, len(topic.partitions)):
-            return _list_with_row(group, _group_row(image, offsets, group, rights))
         topics.append(topic.name)
         for partition, offset in positions:
-            if offset < 0:
-                continue
             if log := offsets.logs.get((topic_id, partition)):
                 lag += log.bounds.lag(offset)
             else:
@@ -273,7 +272,7 @@ def _list_with_row(group: m.GroupPositions, row: GroupRow) -> Listed:
 def _needs_verdict(entry: tuple[str, int, History]) -> bool:
     """Whether this partition may stand still or be at risk, or has a lag that no commit tells."""
     history = entry[2]
-    is_urgent = history.behind and (history.is_regular or history.standstill_ms > 0 or history.silent_ms > 0)
+    is_urgent = history.is_regular or history.standstill_ms > 0 or history.silent_ms > 0
     return is_urgent or history.attempts > 0 or history.began is not None
 
 
