@@ -141,6 +141,47 @@ def test_a_trim_that_a_start_has_synced_needs_no_room_for_a_new_file() -> None:
     assert {replica(left).start_offset for left in after_crashes(disk)} == {7}
 
 
+@pytest.mark.parametrize("flush", ["ack", "os"])
+@pytest.mark.parametrize("full", [False, True])
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_repeated_trim_outlasts_a_power_cut_in_a_log_that_was_never_synced(
+    flush: str, full: bool, restarted: bool
+) -> None:
+    def opened(disk: MemoryDisk) -> Log:
+        return Log.open(DIRECTORY, LogConfig(flush=flush), files=disk, now_ms=NOW)
+
+    for steps in count(1):
+        log = opened(killed := MemoryDisk())
+        log.become_leader(1)
+        for _ in range(8):
+            append(log, b"x")
+        log.advance_high_watermark(8)
+        killed.crash_at = killed.steps + steps
+        with contextlib.suppress(Crash):
+            log.delete_records_before(7)
+            break
+        disk = killed.fork()
+        capacity, disk.capacity = disk.capacity, disk.used() if full else disk.capacity
+        log = opened(disk)
+        disk.capacity = capacity
+        if restarted:
+            log.close()
+            log = opened(disk)
+        assert log.delete_records_before(7) == 7
+        assert {opened(left).start_offset for left in after_crashes(disk)} == {7}, steps
+
+
+def test_a_repeated_trim_writes_the_checkpoint_that_a_full_disk_has_refused() -> None:
+    disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7))
+    capacity, disk.capacity = disk.capacity, disk.used()
+    log = replica(disk)
+    log.delete_records_before(7)
+    disk.capacity = capacity
+    log.delete_records_before(7)
+    (left := disk.fork()).unlink(f"{DIRECTORY}/{names.STATE}")
+    assert replica(left).start_offset == 7
+
+
 @pytest.mark.parametrize("tiered", [False, True])
 def test_a_start_writes_an_interrupted_trim_into_both_files(tiered: bool) -> None:
     disk = killed_before_the_state_is_synced(lambda log: log.delete_records_before(7), tiered=tiered)

@@ -46,7 +46,7 @@ class Retention:
     unfinished: bool = False
     # The active segment of a tiered log, and since when it has records.
     _filling: tuple[Segment, int] | None = None
-    # Whether a full disk has refused the state's sync in ``sync_interrupted_log_start``. A trim must then repeat it.
+    # Whether a killed process may have left the log start unsynced in one of its files. A trim must then sync it.
     _is_start_unsynced: bool = False
 
     def delete_records_before(self, offset: int) -> int:
@@ -63,41 +63,61 @@ class Retention:
             self._move_log_start(offset)
             self._remove_segments_below_start()
         elif self._is_start_unsynced:
-            self._state.persist_log_start(self._segments.start)
-            self._is_start_unsynced = False
+            self._repeat_log_start_sync()
         return self._segments.start
 
     def _persist_log_start(self, offset: int) -> None:
         """Sync both files that have the log start."""
         if self._tier.is_enabled:
             self._tier.advance_log_start(offset)
-            self._is_start_unsynced = False
-            return
-        store = self._segments.store
-        self._state.persist_log_start(offset)
+        else:
+            self._state.persist_log_start(offset)
+            self._write_checkpoint(offset)
         self._is_start_unsynced = False
+
+    def _write_checkpoint(self, offset: int) -> None:
+        store = self._segments.store
         store.replace_file(names.LOG_START, checkpoints.encode_offset_checkpoint(offset), durable=True)
         store.sync_directory()
+
+    def _repeat_log_start_sync(self) -> None:
+        """On a full disk the state file is enough. The next trim then tries the checkpoint again."""
+        store, start = self._segments.store, self._segments.start
+        if self._tier.is_enabled:
+            self._persist_log_start(start)
+            return
+        self._state.persist_log_start(start)
+        try:
+            self._write_checkpoint(start)
+            self._is_start_unsynced = False
+        except StorageError as error:
+            self._raise_unless_disk_full(error)
+            store.record_warning(str(error))
+            store.sync_directory()  # the state file may be new
 
     def sync_interrupted_log_start(self) -> None:
         """After a crash of the process: sync a log start that only the state file has. Raises ``StorageError``."""
         store, start = self._segments.store, self._segments.start
         if self._tier.is_enabled:
-            is_synced = not self._tier.is_file_stale
+            self._is_start_unsynced = is_stale = self._tier.is_file_stale
         else:
-            is_synced = start <= self._segments.by_base.peekitem(0)[0] or start == store.read_decoded(
+            # Even a checkpoint with this start may still lack the sync of the directory.
+            self._is_start_unsynced = start > self._segments.by_base.peekitem(0)[0]
+            is_stale = self._is_start_unsynced and start != store.read_decoded(
                 names.LOG_START, checkpoints.decode_offset_checkpoint
             )
-        if is_synced:
+        if not is_stale:
             return
-        self._is_start_unsynced = True
         try:
-            self._persist_log_start(start)
+            self._repeat_log_start_sync()
         except StorageError as error:
             # A log must open on a full disk, so that retention can make room.
-            if self._durability.failed is not None or not is_disk_full(error):
-                raise
+            self._raise_unless_disk_full(error)
             store.record_warning(str(error))
+
+    def _raise_unless_disk_full(self, error: StorageError) -> None:
+        if self._durability.failed is not None or not is_disk_full(error):
+            raise error
 
     def is_due(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``delete_expired_segments`` would change files. A log at rest stays at rest."""
@@ -264,8 +284,7 @@ class Retention:
             self._lock.ensure_log_open()
             self._appender.roll()
         except StorageError as error:
-            if self._durability.failed is not None or not is_disk_full(error):
-                raise
+            self._raise_unless_disk_full(error)
 
     def first_segment_is_obsolete(self) -> bool:
         """Whether the oldest segment lies wholly below the local start, and is not the active one."""
