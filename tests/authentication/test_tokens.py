@@ -15,7 +15,7 @@ from typing import Any
 
 import jwt
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from hypothesis import given
 from hypothesis import strategies as st
 from jwt.utils import base64url_encode
@@ -23,6 +23,8 @@ from msgspec.structs import replace
 
 from logeion.actors.gateway.port import tokens
 from logeion.actors.gateway.port.tokens import (
+    ALGORITHMS,
+    Key,
     Tokens,
     parse_jwks_signing_keys,
     unverified_key_id,
@@ -77,22 +79,39 @@ def test_the_settings_choose_claim_skew_and_audience() -> None:
 
 
 def test_only_a_key_of_the_set_can_sign() -> None:
-    for token in (Signer().token(), jwt.encode(CLAIMS, None, "none"), jwt.encode(CLAIMS, SIGNER.jwk["x"], "HS256")):
+    shared = jwt.PyJWK({"kty": "oct", "k": base64url_encode(SIGNER.jwk["x"].encode()).decode()})
+    for token in (Signer().token(), jwt.encode(CLAIMS, None, "none"), jwt.encode(CLAIMS, shared, "HS256")):
         with pytest.raises(SaslAuthenticationFailedError, match="no key"):
             verify_signature_and_claims(token, KEYS, SETTINGS)
 
 
-def test_rsa_and_edwards_keys_sign_too() -> None:
-    for algorithm, key in (
-        ("RS256", rsa.generate_private_key(65537, 2048)),
-        ("EdDSA", ed25519.Ed25519PrivateKey.generate()),
-    ):
-        jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
-        keys = parse_jwks_signing_keys(json.dumps({"keys": [SIGNER.jwk, {"kty": "new"}, jwk]}).encode(), "the keys")
-        assert verify_signature_and_claims(jwt.encode(CLAIMS, key, algorithm), keys, SETTINGS) == (
-            "alice",
-            2**32 * 1000,
-        )
+def test_each_algorithm_signs_unless_the_key_names_another() -> None:
+    private = dict.fromkeys(ALGORITHMS["RSA"], rsa.generate_private_key(65537, 2048)) | {
+        "ES256": ec.generate_private_key(ec.SECP256R1()),
+        "ES384": ec.generate_private_key(ec.SECP384R1()),
+        "ES512": ec.generate_private_key(ec.SECP521R1()),
+        "EdDSA": ed25519.Ed25519PrivateKey.generate(),
+    }
+
+    def keys_with(jwk: dict[str, Any]) -> list[Key]:
+        return parse_jwks_signing_keys(json.dumps({"keys": [SIGNER.jwk, {"kty": "new"}, jwk]}).encode(), "the keys")
+
+    for algorithm, key in private.items():
+        to_jwk = jwt.get_algorithm_by_name(algorithm).to_jwk
+        token = jwt.encode(CLAIMS, jwt.PyJWK(to_jwk(key, as_dict=True), algorithm), algorithm)
+        jwk = to_jwk(key.public_key(), as_dict=True)
+        for named in ({}, {"alg": algorithm}):
+            assert verify_signature_and_claims(token, keys_with(jwk | named), SETTINGS) == ("alice", 2**32 * 1000)
+        with pytest.raises(SaslAuthenticationFailedError, match="no key"):
+            verify_signature_and_claims(
+                token, keys_with(jwk | {"alg": "PS256" if algorithm == "RS256" else "RS256"}), SETTINGS
+            )
+
+
+def test_a_short_rsa_key_is_left_out() -> None:
+    jwk = jwt.get_algorithm_by_name("RS256").to_jwk(rsa.generate_private_key(65537, 1024).public_key(), as_dict=True)
+    with pytest.raises(ConfigError, match="no public key"):
+        parse_jwks_signing_keys(json.dumps({"keys": [jwk]}).encode(), "the keys")
 
 
 @pytest.mark.parametrize("change", [{"use": "enc"}, {"alg": "HS256"}, {"kty": "oct", "k": "AAAA"}])

@@ -33,8 +33,9 @@ class Signer:
 
     def __init__(self, name: str = "first") -> None:
         self.name = name
-        self.key = ec.generate_private_key(ec.SECP256R1())
-        self.jwk = ECAlgorithm.to_jwk(self.key.public_key(), as_dict=True) | {"kid": name}
+        key = ec.generate_private_key(ec.SECP256R1())
+        self.key = jwt.PyJWK(ECAlgorithm.to_jwk(key, as_dict=True))
+        self.jwk = ECAlgorithm.to_jwk(key.public_key(), as_dict=True) | {"kid": name}
         self.jwks = json.dumps({"keys": [self.jwk]}).encode()
 
     def token(self, user: Any = "alice", seconds: int = 3600, **claims: Any) -> str:

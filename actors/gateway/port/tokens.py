@@ -14,7 +14,7 @@ import math
 import ssl
 import time
 from concurrent.futures import Executor, ThreadPoolExecutor
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import SplitResult, urlsplit
 
 import jwt
@@ -47,11 +47,10 @@ _UNUSABLE = (jwt.PyJWTError, ValueError, TypeError, LookupError, AttributeError,
 
 
 class Key(NamedTuple):
-    """A public key, its id, and the algorithms that it may have signed with."""
+    """A public key with one of its algorithms, and the key's id."""
 
     id: str | None
-    public: Any
-    algorithms: list[str]
+    public: jwt.PyJWK
 
 
 class Bearer(NamedTuple):
@@ -104,9 +103,13 @@ def parse_jwks_signing_keys(data: bytes, where: str) -> list[Key]:
             algorithms = [name for name in ALGORITHMS[entry["kty"]] if entry.get("alg", name) == name]
             signs = entry.get("use", "sig") == "sig" and "verify" in entry.get("key_ops", ["verify"])
             if algorithms and signs and "d" not in entry:
-                public = jwt.PyJWK(entry).key
-                if entry["kty"] != "RSA" or public.key_size >= RSA_BITS_MIN:
-                    keys.append(Key(entry.get("kid"), public, algorithms))
+                public = jwt.PyJWK(entry)
+                if entry["kty"] != "RSA":
+                    # The curve allows only one algorithm.
+                    algorithms = [name for name in algorithms if name == public.algorithm_name]
+                elif public.key.key_size < RSA_BITS_MIN:
+                    continue
+                keys += [Key(entry.get("kid"), jwt.PyJWK(entry, name)) for name in algorithms]
     if not keys:
         raise ConfigError(f"{where} has no public key for signatures: RSA from {RSA_BITS_MIN} bits on, EC or OKP")
     return keys
@@ -127,7 +130,7 @@ def verify_signature_and_claims(token: str, keys: list[Key], settings: SaslSecti
             claims = jwt.decode(
                 token,
                 key.public,
-                key.algorithms,
+                [key.public.algorithm_name],
                 options={"require": ["exp"]},
                 audience=settings.audience or None,
                 issuer=settings.issuer or None,
