@@ -46,7 +46,7 @@ class Retention:
     unfinished: bool = False
     # The active segment of a tiered log, and since when it has records.
     _filling: tuple[Segment, int] | None = None
-    # Whether a killed process may have left the log start unsynced in one of its files. A trim must then sync it.
+    # Whether a full disk has kept ``sync_interrupted_log_start`` from its work. A trim must then finish it.
     _is_start_unsynced: bool = False
 
     def delete_records_before(self, offset: int) -> int:
@@ -96,20 +96,19 @@ class Retention:
             store.sync_directory()  # the state file may be new
 
     def sync_interrupted_log_start(self) -> None:
-        """After a crash of the process: sync a log start that only the state file has. Raises ``StorageError``."""
-        store, start = self._segments.store, self._segments.start
-        if self._tier.is_enabled:
-            self._is_start_unsynced = is_stale = self._tier.is_file_stale
-        else:
-            # Even a checkpoint with this start may still lack the sync of the directory.
-            self._is_start_unsynced = start > self._segments.by_base.peekitem(0)[0]
-            is_stale = self._is_start_unsynced and start != store.read_decoded(
-                names.LOG_START, checkpoints.decode_offset_checkpoint
-            )
-        if not is_stale:
+        """After a crash of the process: finish the syncs of a trim that it may have begun. Raises ``StorageError``."""
+        store, start, tier = self._segments.store, self._segments.start, self._tier
+        self._is_start_unsynced = (
+            tier.is_file_stale if tier.is_enabled else start > self._segments.by_base.peekitem(0)[0]
+        )
+        if not self._is_start_unsynced:
             return
         try:
-            self._repeat_log_start_sync()
+            if tier.is_enabled or start != store.read_decoded(names.LOG_START, checkpoints.decode_offset_checkpoint):
+                self._repeat_log_start_sync()
+            else:
+                store.sync_directory()
+                self._is_start_unsynced = False
         except StorageError as error:
             # A log must open on a full disk, so that retention can make room.
             self._raise_unless_disk_full(error)
