@@ -244,7 +244,7 @@ class Cluster:
         request = MetadataRequest(topics=wanted, allow_auto_topic_creation=auto_create)
         asked: dict[asyncio.Future[Struct], Connection] = {}
         # The connection to a broker that has just died still looks open, and another broker can answer.
-        retries = len(self.metadata.brokers)
+        retries = len(self.metadata.brokers) or len(self.bootstrap) - 1
         while True:
             # If a broker stays silent, the next one is asked too, and the first answer counts.
             try:

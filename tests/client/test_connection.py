@@ -90,6 +90,34 @@ def test_a_call_that_waits_while_its_client_is_closed_raises_closed_error(answer
     with_peer([*answered, silence], work)
 
 
+@pytest.mark.parametrize("alone", [False, True])
+def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no_other_is_named(alone):
+    async def work(living):
+        async def die_after_the_versions(reader, writer):
+            async def frame():
+                return await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+
+            writer.write(version_answer(await frame()))
+            await frame()
+            dying.close()
+            writer.close()
+
+        dying = await asyncio.start_server(die_after_the_versions, "127.0.0.1", 0)
+        cluster = Cluster(f"127.0.0.1:{dying.sockets[0].getsockname()[1]}" + ("" if alone else f",{living}"))
+        try:
+            if alone:
+                with pytest.raises(ConnectionLostError, match="closed the connection"):
+                    await cluster.start()
+            else:
+                await cluster.start()
+                assert cluster.metadata.cluster_id == "c"
+            assert not dying.is_serving()
+        finally:
+            await cluster.close()
+
+    with_peer([version_answer, metadata_answer], work)
+
+
 def test_closing_a_client_that_dials_two_addresses_logs_nothing(caplog):
     async def work(*silent):
         cluster = Cluster(",".join(f"127.0.0.1:{sock.getsockname()[1]}" for sock in silent))
