@@ -213,6 +213,8 @@ async def test_a_new_key_that_cannot_be_fetched_is_no_refusal(
         assert not await accepts(checker, Signer(SIGNER.jwk["kid"]))
         provider.jwks = second.jwks
         released.set()
+    # A token with a known key does not wait for the fetch that it starts, which may have been refused already.
+    await checker._keys._fetching
     assert await accepts(checker, second)
 
 
