@@ -118,9 +118,14 @@ def _boot(scratch: Path) -> None:
     options += f" ubd0={scratch}/disk uml_dir={scratch} init={scratch}/init"
     # Each system call of the guest switches between two processes of the host. On one core that is quicker.
     before = f"setpriv --pdeathsig TERM taskset --cpu-list {max(os.sched_getaffinity(0))}"
+    environment = dict(os.environ)
+    if "amx_tile" in Path("/proc/cpuinfo").read_text():
+        environment["LD_PRELOAD"] = str(scratch / "whole_xstate.so")
+        call("cc", "-shared", "-fPIC", "-o", environment["LD_PRELOAD"], Path(__file__).with_name("whole_xstate.c"))
     with (scratch / "console").open("w") as console:
         guest = subprocess.Popen(
             [*before.split(), HOME / "usr/bin/linux.uml", *options.split()],
+            env=environment,
             stdin=subprocess.DEVNULL,
             stdout=console,
             stderr=console,
