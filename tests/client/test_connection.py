@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import gc
 import socket
@@ -116,6 +117,37 @@ def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no
             await cluster.close()
 
     with_peer([version_answer, metadata_answer], work)
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_start_ends_when_one_broker_is_silent_and_the_other_gives_no_metadata(closes):
+    asked = []
+
+    def other_answer(frame):
+        asked.append(frame)
+        return None if closes else b""
+
+    async def work(silent):
+        async def serve(reader, writer):
+            with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+                for answer in (version_answer, other_answer):
+                    if (data := answer(await reader.readexactly(int.from_bytes(await reader.readexactly(4))))) is None:
+                        return
+                    writer.write(data)
+                await reader.read()
+
+        other = await asyncio.start_server(serve, "127.0.0.1", 0)
+        cluster = Cluster(f"{silent},127.0.0.1:{other.sockets[0].getsockname()[1]}", request_timeout_s=3.0)
+        try:
+            with pytest.raises(DeadlineError):
+                await cluster.start()
+            assert len(asked) == (2 if closes else 1)
+        finally:
+            await cluster.close()
+            other.close()
+
+    with_peer([version_answer, lambda frame: b""], work)
 
 
 def test_closing_a_client_that_dials_two_addresses_logs_nothing(caplog):
