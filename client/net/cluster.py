@@ -245,28 +245,29 @@ class Cluster:
         asked: dict[asyncio.Future[Struct], Connection] = {}
         # The connection to a broker that has just died still looks open, and another broker can answer.
         retries = len(self.metadata.brokers) or len(self.bootstrap) - 1
-        may_ask = True
+        # Each broker gets its turn and a whole timeout. Without a deadline, two that fail would take turns for ever.
+        deadline = clock.now() + self.request_timeout_s + PATIENCE_S * retries
         while True:
             # If a broker stays silent, the next one is asked too, and the first answer counts.
-            patience_s: float | None = None
             try:
-                if may_ask:
-                    connection = await self.any_connection(set(asked.values()))
-                    asked[connection.send(METADATA, request, timeout_s=self.request_timeout_s)] = connection
-                    patience_s = PATIENCE_S
+                connection = await self.any_connection(set(asked.values()))
+                asked[connection.send(METADATA, request, timeout_s=self.request_timeout_s)] = connection
+                patience_s: float | None = PATIENCE_S
             except ConnectError:
                 if not asked:
                     raise
+                patience_s = None
             done, _ = await clock.wait_first_done(asked, patience_s)
             for answer in done:
                 del asked[answer]
-                if may_ask and retries and isinstance(answer.exception(), ConnectionLostError):
+                is_lost = isinstance(answer.exception(), ConnectionLostError)
+                if retries and is_lost:
                     retries -= 1
-                elif answer.exception() is None or not asked:
+                elif answer.exception() is None or not asked or clock.now() >= deadline:
                     self.metadata.apply_response(cast(MetadataResponse, answer.result()), everything=names is None)
                     return
-                else:
-                    may_ask = False  # or two failing brokers would be asked in turn for ever
+                elif is_lost:
+                    await clock.wait_first_done(asked, PATIENCE_S)  # a pause before that broker is dialled again
 
     async def topic(self, name: str, *, auto_create: bool = False, fresh: bool = False) -> TopicInfo:
         """The topic, from known metadata unless ``fresh``. Raises the broker's error (see ``Metadata.topic``)."""

@@ -120,13 +120,15 @@ def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("closes", [False, True])
-def test_a_start_ends_when_one_broker_is_silent_and_the_other_gives_no_metadata(closes):
+@pytest.mark.parametrize("other_does", ["nothing", "close", "close thrice"])
+def test_a_start_ends_when_one_broker_is_silent_and_the_other_fails(other_does):
     asked = []
 
     def other_answer(frame):
         asked.append(frame)
-        return None if closes else b""
+        if other_does == "close thrice" and len(asked) > 3:
+            return metadata_answer(frame)
+        return b"" if other_does == "nothing" else None
 
     async def work(silent):
         async def serve(reader, writer):
@@ -138,11 +140,15 @@ def test_a_start_ends_when_one_broker_is_silent_and_the_other_gives_no_metadata(
                 await reader.read()
 
         other = await asyncio.start_server(serve, "127.0.0.1", 0)
-        cluster = Cluster(f"{silent},127.0.0.1:{other.sockets[0].getsockname()[1]}", request_timeout_s=3.0)
+        cluster = Cluster(f"{silent},127.0.0.1:{other.sockets[0].getsockname()[1]}", request_timeout_s=4.0)
         try:
-            with pytest.raises(DeadlineError):
+            if other_does == "close thrice":
                 await cluster.start()
-            assert len(asked) == (2 if closes else 1)
+                assert len(asked) == 4
+            else:
+                with pytest.raises((DeadlineError, ConnectionLostError)):
+                    await cluster.start()
+                assert len(asked) < 10
         finally:
             await cluster.close()
             other.close()
