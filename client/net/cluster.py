@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
@@ -30,6 +31,8 @@ log: logging.Logger = logging.getLogger("logeion.client")
 METADATA = 3
 # A broker that is silent for this long may hang: the other brokers are asked whether it is still in the cluster.
 PATIENCE_S = 1.0
+# The pause before a request for metadata is repeated, if connections are lost again and again.
+REDIAL_PAUSE_S = 0.1
 # After this many such questions they are asked only every SELDOM_S: the broker may just be slow, or told to wait.
 ASKED_OFTEN, SELDOM_S = 30, 10.0
 # A call waits at most this long for the next attempt to connect to a broker that is down; then it fails.
@@ -243,6 +246,7 @@ class Cluster:
         wanted = None if names is None else [MetadataRequestTopic(name=name) for name in sorted(names)]
         request = MetadataRequest(topics=wanted, allow_auto_topic_creation=auto_create)
         asked: dict[asyncio.Future[Struct], Connection] = {}
+        failures: Counter[Address] = Counter()
         # The connection to a broker that has just died still looks open, and another broker can answer.
         retries = len(self.metadata.brokers) or len(self.bootstrap) - 1
         # Each broker gets its turn and a whole timeout. Without a deadline, two that fail would take turns for ever.
@@ -250,7 +254,7 @@ class Cluster:
         while True:
             # If a broker stays silent, the next one is asked too, and the first answer counts.
             try:
-                connection = await self.any_connection(set(asked.values()))
+                connection = await self.any_connection(set(asked.values()), failures)
                 asked[connection.send(METADATA, request, timeout_s=self.request_timeout_s)] = connection
                 patience_s: float | None = PATIENCE_S
             except ConnectError:
@@ -259,7 +263,7 @@ class Cluster:
                 patience_s = None
             done, _ = await clock.wait_first_done(asked, patience_s)
             for answer in done:
-                del asked[answer]
+                failures[asked.pop(answer).address] += 1
                 is_lost = isinstance(answer.exception(), ConnectionLostError)
                 if retries and is_lost:
                     retries -= 1
@@ -267,7 +271,7 @@ class Cluster:
                     self.metadata.apply_response(cast(MetadataResponse, answer.result()), everything=names is None)
                     return
                 elif is_lost:
-                    await clock.wait_first_done(asked, PATIENCE_S)  # a pause before that broker is dialled again
+                    await clock.sleep(REDIAL_PAUSE_S)
 
     async def topic(self, name: str, *, auto_create: bool = False, fresh: bool = False) -> TopicInfo:
         """The topic, from known metadata unless ``fresh``. Raises the broker's error (see ``Metadata.topic``)."""
@@ -289,11 +293,14 @@ class Cluster:
         connection = None if address is None else self._connections.get((node, address, ""))
         return None if connection is None or connection.closed else connection
 
-    async def any_connection(self, but: Collection[Connection] = ()) -> Connection:
+    async def any_connection(
+        self, but: Collection[Connection] = (), failures: Counter[Address] | None = None
+    ) -> Connection:
         """Internal: a connection to any broker, except those in ``but``. Raises ConnectError.
 
         Prefers an open connection whose broker answers. Otherwise connects to the first broker that can be reached,
-        bootstrap addresses last. If there is none, returns an open connection whose broker is silent.
+        those with the fewest ``failures`` first, and bootstrap addresses last. If there is none, returns an open
+        connection whose broker is silent.
         """
         self.check_here()
         shared = [
@@ -312,7 +319,8 @@ class Cluster:
         wanted += [(address, address, "bootstrap") for address in self.bootstrap if address not in named]
         now = clock.now()
         wanted = [broker for broker in wanted if broker[0] not in had]
-        wanted.sort(key=lambda broker: self._backoff.seconds_until_retry(broker[1], now))
+        failed = failures or Counter()
+        wanted.sort(key=lambda broker: (self._backoff.seconds_until_retry(broker[1], now), failed[broker[1]]))
         try:
             return await self._connect_to_first_reachable(wanted)
         except ConnectError:

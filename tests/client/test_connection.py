@@ -91,8 +91,8 @@ def test_a_call_that_waits_while_its_client_is_closed_raises_closed_error(answer
     with_peer([*answered, silence], work)
 
 
-@pytest.mark.parametrize("alone", [False, True])
-def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no_other_is_named(alone):
+@pytest.mark.parametrize(("alone", "listens_on"), [(False, False), (False, True), (True, False)])
+def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no_other_is_named(alone, listens_on):
     async def work(living):
         async def die_after_the_versions(reader, writer):
             async def frame():
@@ -100,9 +100,12 @@ def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no
 
             writer.write(version_answer(await frame()))
             await frame()
-            dying.close()
+            if not listens_on:
+                dying.close()
             writer.close()
+            closed.append(writer)
 
+        closed = []
         dying = await asyncio.start_server(die_after_the_versions, "127.0.0.1", 0)
         cluster = Cluster(f"127.0.0.1:{dying.sockets[0].getsockname()[1]}" + ("" if alone else f",{living}"))
         try:
@@ -112,8 +115,9 @@ def test_a_broker_that_dies_before_its_first_metadata_fails_the_start_only_if_no
             else:
                 await cluster.start()
                 assert cluster.metadata.cluster_id == "c"
-            assert not dying.is_serving()
+            assert len(closed) == 1
         finally:
+            dying.close()
             await cluster.close()
 
     with_peer([version_answer, metadata_answer], work)
@@ -148,7 +152,7 @@ def test_a_start_ends_when_one_broker_is_silent_and_the_other_fails(other_does):
             else:
                 with pytest.raises((DeadlineError, ConnectionLostError)):
                     await cluster.start()
-                assert len(asked) < 10
+                assert len(asked) < 100
         finally:
             await cluster.close()
             other.close()
