@@ -155,7 +155,7 @@ print(builds.load_for_client(builds.ENCODER).encode(entries) == encode(entries))
         shutil.copytree(wheel.parent.parent / "cache", unpacked(wheel, tmp_path) / "cache")
         cold = tmp_path / "logeion/actors/cold.py"
         cold.write_text(cold.read_text() + "# a comment\n")
-        assert compiled(tmp_path) == f"translating 2 modules to C\n{CACHED}"
+        assert compiled(tmp_path) == f"translating 3 modules to C\n{CACHED}"
         assert "C files" in compiled(tmp_path, CFLAGS="-O0 -g")
         assert compiled(tmp_path) == CACHED
 

@@ -7,6 +7,7 @@ which they are. The names are then neutral and shuffled; ``FOLDER/answers.txt`` 
 from __future__ import annotations
 
 import contextlib
+import faulthandler
 import itertools
 import json
 import random
@@ -94,7 +95,9 @@ class Incident:
         with contextlib.closing(Consumer(self.settings | settings | self.configure_member())) as consumer:
             consumer.subscribe([self.topic])
             while not (self.ended.is_set() or self.paused.is_set()):
-                if (record := consumer.poll(0.5)) is not None and not record.error():
+                if (record := consumer.poll(0.5)) is not None and record.error():
+                    print(f"{self.group}-{number}: {record.error()}", file=sys.stderr)
+                elif record is not None:
                     self.handle(number, record)
                     with contextlib.suppress(KafkaException):  # the partition is lost
                         consumer.store_offsets(record)
@@ -360,7 +363,11 @@ def stage_incidents(folder: Path, plan: Mapping[type[Incident], Names]) -> Itera
         for incident in incidents:
             stack.callback(incident.cured.set)
             stack.callback(incident.ended.set)
-        yield cluster, incidents
+        try:
+            yield cluster, incidents
+        except AssertionError:
+            faulthandler.dump_traceback(sys.__stderr__)  # shows a client that has not staged its incident
+            raise
 
 
 @click.command(help=__doc__)
