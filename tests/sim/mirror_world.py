@@ -173,7 +173,8 @@ class MirrorWorld(TransactionWorld):
         self.judge.topic = TOPIC if self.plan.compacted else ""
         self.source = SourceCluster(self)
         self.mirror = MirrorJudge(self)
-        self.operator, self.application = Operator(self), Application(self)
+        with self.patched():  # or their clients' backoff would draw from a generator without a seed
+            self.operator, self.application = Operator(self), Application(self)
 
     @cached_property
     def plan(self) -> Plan:
