@@ -249,25 +249,26 @@ class Cluster:
         failures: Counter[Address] = Counter()
         # The connection to a broker that has just died still looks open, and another broker can answer.
         retries = len(self.metadata.brokers) or len(self.bootstrap) - 1
-        # Each broker gets its turn and a whole timeout. Without a deadline, two that fail would take turns for ever.
+        # Without a deadline, two brokers that fail would take turns for ever. A request that is sent keeps its timeout.
         deadline = clock.now() + self.request_timeout_s + PATIENCE_S * retries
         while True:
             # If a broker stays silent, the next one is asked too, and the first answer counts.
+            patience_s: float | None = None
             try:
-                connection = await self.any_connection(set(asked.values()), failures)
-                asked[connection.send(METADATA, request, timeout_s=self.request_timeout_s)] = connection
-                patience_s: float | None = PATIENCE_S
+                if not asked or clock.now() < deadline:
+                    connection = await self.any_connection(set(asked.values()), failures)
+                    asked[connection.send(METADATA, request, timeout_s=self.request_timeout_s)] = connection
+                    patience_s = PATIENCE_S
             except ConnectError:
                 if not asked:
                     raise
-                patience_s = None
             done, _ = await clock.wait_first_done(asked, patience_s)
             for answer in done:
                 failures[asked.pop(answer).address] += 1
                 is_lost = isinstance(answer.exception(), ConnectionLostError)
                 if retries and is_lost:
                     retries -= 1
-                elif answer.exception() is None or not asked or clock.now() >= deadline:
+                elif answer.exception() is None or not asked:
                     self.metadata.apply_response(cast(MetadataResponse, answer.result()), everything=names is None)
                     return
                 elif is_lost:

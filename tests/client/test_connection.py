@@ -160,6 +160,29 @@ def test_a_start_ends_when_one_broker_is_silent_and_the_other_fails(other_does):
     with_peer([version_answer, lambda frame: b""], work)
 
 
+@pytest.mark.second_tier
+def test_a_broker_with_a_slow_handshake_is_heard_after_a_silent_one_has_timed_out():
+    async def work(silent):
+        async def serve(reader, writer):
+            with contextlib.closing(writer):
+                for answer, delay_s in ((version_answer, 2.5), (metadata_answer, 0)):
+                    frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+                    await asyncio.sleep(delay_s)
+                    writer.write(answer(frame))
+                await reader.read()
+
+        slow = await asyncio.start_server(serve, "127.0.0.1", 0)
+        cluster = Cluster(f"{silent},127.0.0.1:{slow.sockets[0].getsockname()[1]}", request_timeout_s=2.0)
+        try:
+            await cluster.start()
+            assert cluster.metadata.cluster_id == "c"
+        finally:
+            await cluster.close()
+            slow.close()
+
+    with_peer([version_answer, lambda frame: b""], work)
+
+
 def test_closing_a_client_that_dials_two_addresses_logs_nothing(caplog):
     async def work(*silent):
         cluster = Cluster(",".join(f"127.0.0.1:{sock.getsockname()[1]}" for sock in silent))
