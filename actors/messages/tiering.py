@@ -76,6 +76,9 @@ class RemoteTier(Message, frozen=True, kw_only=True):
     youngest_ms: int = -1
     # The end offset and the newest time of each of the manifest's spans.
     times: list[tuple[int, int]] = []
+    # The retention.ms and retention.bytes that ask for ``log_start``; None if it is the manifest's.
+    # The replica may hear of new settings later than Tiering.
+    retention: tuple[int, int] | None = None
 
     def estimate_timestamp(self, offset: int) -> int:
         """The time of a remote record, as if its span had been filled evenly; -1 if there is no such record."""

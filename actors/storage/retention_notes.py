@@ -24,13 +24,20 @@ def format_stall_warning(name: str, config: LogConfig, newest_ms: int, now_ms: i
     )
 
 
-def format_deletion_message(name: str, config: LogConfig, offsets: range, size: int, cause: str) -> str:
-    """The log line for deleted records. ``cause`` is "time" or "size"; empty if the remote tier has decided."""
-    causes = {
-        "time": f"their timestamps are older than retention.ms={config.retention_ms}",
-        "size": f"the partition is larger than retention.bytes={config.retention_bytes}",
-        "": f"the remote tier keeps retention.ms={config.retention_ms} and retention.bytes={config.retention_bytes}",
-    }
-    return (
-        f"retention has deleted offsets {offsets[0]} to {offsets[-1]} of {name} ({size:,} local bytes): {causes[cause]}"
-    )
+def format_local_cause(config: LogConfig, *, by_size: bool) -> str:
+    """Why the log's own retention deletes records."""
+    if by_size:
+        return f"the partition is larger than retention.bytes={config.retention_bytes}"
+    return f"their timestamps are older than retention.ms={config.retention_ms}"
+
+
+def format_remote_cause(retention: tuple[int, int] | None) -> str:
+    """Why the remote tier deletes records. ``retention`` is that of ``RemoteTier``."""
+    if retention is None:
+        return "the remote tier has deleted them already"
+    return f"the remote tier keeps retention.ms={retention[0]} and retention.bytes={retention[1]}"
+
+
+def format_deletion_message(name: str, offsets: range, size: int, cause: str) -> str:
+    """The log line for deleted records."""
+    return f"retention has deleted offsets {offsets[0]} to {offsets[-1]} of {name} ({size:,} local bytes): {cause}"

@@ -22,7 +22,7 @@ from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs
-from .retention_notes import format_deletion_message, format_stall_warning
+from .retention_notes import format_deletion_message, format_local_cause, format_remote_cause, format_stall_warning
 from .room import Room
 from .syncer import LogSyncer
 from .tiers import Tiers
@@ -335,17 +335,19 @@ class Upkeep:
     def _apply_retention(self) -> None:
         self._log.retention.clear_unfinished_flag()
         of, now_ms = self._log, self._now_ms()
-        start, size, cause = of.start_offset, of.size, ""
+        remote = None if self.tiers is None else self.tiers.remote
+        start, size, cause = of.start_offset, of.size, format_remote_cause(remote.retention if remote else None)
         try:
-            if self._target_start_offset() > start:
-                of.delete_records_before(self._target_start_offset())
+            if (target := self._target_start_offset()) > start:
+                of.delete_records_before(target)
             else:
-                cause = "size" if of.retention.is_limited_by_retention_bytes(of.config, now_ms) else "time"
+                by_size = of.retention.is_limited_by_retention_bytes(of.config, now_ms)
+                cause = format_local_cause(of.config, by_size=by_size)
             of.apply_retention(now_ms)
         finally:
             if of.start_offset > start:
                 offsets = range(start, of.start_offset)
-                log.info("%s", format_deletion_message(self._name, of.config, offsets, size - of.size, cause))
+                log.info("%s", format_deletion_message(self._name, offsets, size - of.size, cause))
             self._delete_files_if_disk_low()
 
     def _on_retention_done(self, result: Callable[[], None]) -> None:

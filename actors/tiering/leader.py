@@ -53,6 +53,8 @@ class Leader(Role):
         self._waits_since = now = context.loop.time()
         # The log start that total retention asks for, and when it asks for the next.
         self._retained, self._expires_at = 0, math.inf
+        # The retention.ms and retention.bytes that ask for it.
+        self._retained_by = (-1, -1)
         self._sweep: Sweep | None = None
         # The log start when the last sweep began.
         self._swept_start = 0
@@ -128,7 +130,10 @@ class Leader(Role):
             remote_end = (
                 min(manifest.remote_end_offset, self.local.local_start) if doubtful else manifest.remote_end_offset
             )
-            self.notify_replica(manifest, max(manifest.log_start, self._retained), remote_end)
+            if self._retained > manifest.log_start:
+                self.notify_replica(manifest, self._retained, remote_end, self._retained_by)
+            else:
+                self.notify_replica(manifest, manifest.log_start, remote_end)
 
     def _current_log_config(self, claim: Claim) -> LogConfig:
         """The topic's present settings. Once its tier id has ended, they ask for nothing."""
@@ -177,6 +182,7 @@ class Leader(Role):
                 continue
             if dropped:
                 self._retained, spans = spans[dropped - 1].end, spans[dropped:]
+                self._retained_by = (config.retention_ms, config.retention_bytes)
             if not spans or not spans[0].level:
                 break
             async with self.context.requests:

@@ -45,7 +45,9 @@ class Role(Component, ABC):
         self.cancel_tasks()
         self._alarm.close()
 
-    def notify_replica(self, manifest: Manifest, log_start: int, remote_end: int) -> None:
+    def notify_replica(
+        self, manifest: Manifest, log_start: int, remote_end: int, retention: tuple[int, int] | None = None
+    ) -> None:
         """Tell the replica what the store has, if that is news."""
         told = RemoteTier(
             log_start=log_start,
@@ -53,6 +55,7 @@ class Role(Component, ABC):
             size=manifest.size,
             youngest_ms=manifest.retention_timestamp_ms,
             times=[(span.end, span.youngest_ms) for span in manifest.spans],
+            retention=retention,
         )
         if told != self.told:
             self.told = told

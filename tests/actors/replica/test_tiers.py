@@ -96,6 +96,21 @@ async def test_a_leader_deletes_only_what_the_store_has_and_reports_the_rest(wor
 
 
 @running
+async def test_the_log_names_the_settings_with_which_tiering_has_decided(world: World) -> None:
+    info = world.at_end.enter_context(mock.patch.object(upkeep.log, "info"))
+    _, tiering = await filled(world)
+    # The leader has not yet heard of these settings.
+    tiering.lane.tell(m.RemoteTier(log_start=2, remote_end=5, retention=(60_000, 4_000)))
+    await tiering.hears(log_start=2)
+    tiering.has(5, start=4)
+    await tiering.hears(log_start=4)
+    assert [call.args[1].partition("): ")[2] for call in info.call_args_list] == [
+        "the remote tier keeps retention.ms=60000 and retention.bytes=4000",
+        "the remote tier has deleted them already",
+    ]
+
+
+@running
 async def test_uncommitted_segments_are_not_offered_and_a_new_tiering_hears_all_again(world: World) -> None:
     leader, tiering = await filled(world)
     leader.apply_topic_config(world.configs | {"min.insync.replicas": "2"})
