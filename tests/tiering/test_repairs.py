@@ -126,6 +126,8 @@ def test_an_old_snapshot_of_the_disk_is_recovered_and_the_newer_records_are_rest
 
     recover(node)
     assert values(node.bootstrap, "t") == VALUES[:3]
+    # A leader serves reads before it has written its manifest.
+    await_problem(node, "records of t-0 are set aside in the store")
     store = ("--node-config", node.config(1))
     [aside] = [line.split()[1] for line in run("tiering", "list", *store).splitlines() if "set aside" in line]
     run("tiering", "restore", "t=newer", "--id", aside, *store, "-b", node.bootstrap)
