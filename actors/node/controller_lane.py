@@ -55,6 +55,8 @@ class ControllerLane(Component):
         # heartbeat either, but does answer the ping.
         self._suspicion = Suspicion(self.loop, self._on_suspected_hang)
         self._relays = 0
+        # Registrations are numbered: the last one that was sent, and the newest one that was accepted.
+        self._last_sent = self._newest_accepted = 0
         self._lane = MetadataLane(
             self.loop,
             partial(system.dial, socket_path(run_dir, "controller")),
@@ -74,11 +76,18 @@ class ControllerLane(Component):
     def register_node(self) -> None:
         """Register (again); without a lane this happens as soon as there is one."""
         if self._lane.lane is not None:
-            self.call(self._registration(), self._on_registered, REQUEST_S)
+            self._last_sent += 1
+            self.call(self._registration(), partial(self._on_registered, self._last_sent), REQUEST_S)
 
-    def _on_registered(self, reply: m.AnyMessage | LaneError) -> None:
+    def _on_registered(self, number: int, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, m.NodeRegistered):
             self._step(reply)
+            if number > self._newest_accepted:
+                self._newest_accepted = number
+            else:
+                # Requests that wait for a new leader of the quorum can change their order. So this one has replaced a
+                # newer registration, and may lack the address that a gateway has bound meanwhile.
+                self.register_node()
         elif _error_code(reply) == BrokerNotAvailableError.code:
             self.start_timer(LONGEST_S, self.register_node)
         elif self._lane.lane is not None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.lanes import suspicion
@@ -79,3 +80,49 @@ def test_a_controller_that_leaves_heartbeats_unanswered_is_suspected(
 
     found = [event for event in waiting_clock.run(run()) if isinstance(event, m.Suspect)]
     assert found == ([] if answers else [m.Suspect(actor="controller/1", incarnation=7)])
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_the_newest_address_is_registered_last_whatever_the_order_of_the_commits(tmp_path: Path, order) -> None:
+    async def run() -> list[int]:
+        loop = asyncio.get_running_loop()
+        set_process_hello(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid(), incarnation=7))
+        asked, committed, events, port = asyncio.Queue(), [], asyncio.Queue(), 0
+
+        def on_message(lane: Lane, request: int, message: m.AnyMessage, frame: object) -> None:
+            if isinstance(message, m.Subscribe):
+                lane.reply(request, m.Committed(offset=0, next_offset=0, records=[], leader=1))
+            elif isinstance(message, m.RegisterNode | m.Heartbeat):
+                asked.put_nowait((lane, request, message))
+
+        async def commit(lane: Lane, request: int, message: m.RegisterNode) -> None:
+            committed.append(message.port)
+            lane.reply(request, m.NodeRegistered(broker_epoch=1, committed=len(committed)))
+            while not isinstance(await events.get(), m.NodeRegistered):
+                pass
+
+        path = socket_path(tmp_path, "controller")
+        listener = LaneListener(loop, path, lambda lane: setattr(lane, "on_message", on_message))
+        following = ControllerLane(
+            System(loop),
+            tmp_path,
+            step=events.put_nowait,
+            image=MetadataImage,
+            applied=lambda: 0,
+            registration=lambda: replace(REGISTRATION, port=port),
+        )
+        waiting = [await asked.get()]
+        port = 40000
+        following.register_node()
+        waiting.append(await asked.get())
+        for index in order:
+            await commit(*waiting[index])
+        # The lane keeps its order, so a further registration comes before this heartbeat.
+        following.send_heartbeat(Beat(attempt=1, message=m.Heartbeat(node=1, broker_epoch=1, applied=0), voter=None))
+        while isinstance((request := await asked.get())[2], m.RegisterNode):
+            await commit(*request)
+        following.close()
+        listener.close()
+        return committed
+
+    assert waiting_clock.run(run()) == ([0, 40000] if order == (0, 1) else [40000, 0, 40000])
