@@ -155,6 +155,9 @@ def test_writers_of_different_keys_never_fail_while_the_relay_deletes_their_lock
                     (connection.commit if number % 5 else connection.rollback)()
 
     monkeypatch.setattr(locks, "KEPT", 5)
+    if db.server.kind != "postgresql":
+        # This keeps InnoDB from purging deleted rows, which can cause a deadlock: see docs/design/databases.md#locks.
+        run(db.open(), "START TRANSACTION WITH CONSISTENT SNAPSHOT")
     background(run_relay, db)
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(write, range(8)))
