@@ -24,7 +24,7 @@ from tests.sim.world.world import TOPIC
 if TYPE_CHECKING:
     from tests.sim.mirror_world import MirrorWorld
 
-# Without faults, a mirror that has not caught up by then never will.
+# Without faults, a mirror that has not caught up by then never will. A rate limit adds its own time.
 CATCH_UP_S = 20.0
 
 
@@ -77,9 +77,16 @@ class Operator(Person):
         await asyncio.sleep(seconds)
         await self.admin.resume_mirror(MIRROR)
 
+    def rate_limit_seconds(self) -> float:
+        """How long the rate limit can delay the copy. Each partition has an equal share of it."""
+        rate, logs = self.world.plan.bytes_per_s, self.source.logs
+        if not rate or not logs:
+            return 0.0
+        return max(sum(len(entry.encode()) for entry in log.entries) for log in logs) * len(logs) / rate
+
     async def catch_up(self) -> list[str]:
         """Wait until each partition is whole or has stopped, and is shown so. Returns their states."""
-        until, stops = self.now + CATCH_UP_S, self.world.judge.image.mirror_stops
+        until, stops = self.now + CATCH_UP_S + self.rate_limit_seconds(), self.world.judge.image.mirror_stops
         while True:
             await asyncio.sleep(0.05)
             stopped = {index: stop.state for (_, index), stop in stops.items()}
@@ -98,7 +105,7 @@ class Operator(Person):
             if shown.state == mirrors.PAUSED:
                 # A request that had timed out has arrived after all.
                 await self.admin.resume_mirror(MIRROR)
-                until = self.now + CATCH_UP_S / 2
+                until = self.now + CATCH_UP_S / 2 + self.rate_limit_seconds()
             if self.now >= until:
                 raise Violated(f"M4: neither whole nor stopped: {late}, shown as {shown.partitions} {shown.problems}")
 
