@@ -86,6 +86,20 @@ def test_the_relay_deletes_unused_locks_and_leaves_those_in_use(db, topic, logei
 
 
 @on_servers
+def test_different_keys_do_not_wait_after_the_relay_has_deleted_their_locks(db, topic, logeion_client, monkeypatch):
+    monkeypatch.setattr(locks, "KEPT", 5)
+    save(db, topic, *(f"{number}:x" for number in range(40)))
+    run_relay(logeion_client, db, until="end")
+    assert db.count(locks.TABLE) <= 5
+    savers = [impatient(db, db.server.kind) for _ in range(2)]
+    for number in range(80):
+        save_event(savers[number % 2], topic, b"", b"%d" % number)
+    for saver in savers:
+        saver.commit()
+    assert db.count("logeion_outbox") == 80
+
+
+@on_servers
 def test_a_relay_that_cannot_delete_locks_still_publishes(db, topic, logeion_client, caplog):
     save(db, topic, "a:1")
     db.ask(f"DROP TABLE {locks.TABLE}")
