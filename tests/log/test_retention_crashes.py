@@ -45,6 +45,18 @@ def test_records_that_come_back_have_their_leader_epoch() -> None:
             assert verify_log_directory(DIRECTORY, after).problems == [], (step, crash)
 
 
+def test_expired_records_stay_deleted_if_a_power_cut_tears_the_state_file() -> None:
+    log = open_log(disk := MemoryDisk(), retention_ms=10)
+    log.become_leader(1)
+    append(log, b"old")
+    log.advance_high_watermark(log.sync())
+    assert log.apply_retention(NOW + 100)
+    disk.crash_host("kept", "lost")
+    [state] = [inode for path, inode in disk.names.items() if path.endswith("/partition-state")]
+    state.data[-1] ^= 1
+    assert open_log(disk).start_offset == 1
+
+
 @pytest.mark.second_tier
 @pytest.mark.parametrize("has_snapshots", [True, False])
 @pytest.mark.parametrize("cause", ["age", "DeleteRecords"])

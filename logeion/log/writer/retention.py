@@ -175,6 +175,10 @@ class Retention:
                 self._advance_local_floor(floor, now_ms)
                 self._watermark.clear_cached_positions()
         self._remove_segments_below_start()
+        if number and not self._tier.is_enabled:
+            # Only the state file has the new start, and a power cut may tear its next write. Then the names decide.
+            with contextlib.suppress(StorageError):
+                segments.store.sync_directory()
         self.unfinished |= segments.purge_deleted_files(now_ms, config.file_delete_delay_ms)
         return before - segments.size
 
