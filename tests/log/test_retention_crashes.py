@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 from pathlib import Path
 
@@ -55,6 +56,16 @@ def test_expired_records_stay_deleted_if_a_power_cut_tears_the_state_file() -> N
     [state] = [inode for path, inode in disk.names.items() if path.endswith("/partition-state")]
     state.data[-1] ^= 1
     assert open_log(disk).start_offset == 1
+
+
+def test_retention_goes_on_if_the_directory_cannot_be_synced() -> None:
+    log = open_log(disk := MemoryDisk(), retention_ms=10)
+    log.become_leader(1)
+    append(log, b"old")
+    log.advance_high_watermark(log.sync())
+    disk.fail("sync_dir", str(log.store.directory), errno.EIO, times=100)
+    assert log.apply_retention(NOW + 100)
+    assert log.start_offset == 1 and log.store.names_dirty and log.store.warnings
 
 
 @pytest.mark.second_tier

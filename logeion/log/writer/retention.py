@@ -177,8 +177,10 @@ class Retention:
         self._remove_segments_below_start()
         if number and not self._tier.is_enabled:
             # Only the state file has the new start, and a power cut may tear its next write. Then the names decide.
-            with contextlib.suppress(StorageError):
+            try:
                 segments.store.sync_directory()
+            except StorageError as error:
+                segments.store.record_warning(str(error))
         self.unfinished |= segments.purge_deleted_files(now_ms, config.file_delete_delay_ms)
         return before - segments.size
 
