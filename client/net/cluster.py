@@ -31,10 +31,10 @@ log: logging.Logger = logging.getLogger("logeion.client")
 METADATA = 3
 # A broker that is silent for this long may hang: the other brokers are asked whether it is still in the cluster.
 PATIENCE_S = 1.0
-# The pause before a request for metadata is repeated, if connections are lost again and again.
-REDIAL_PAUSE_S = 0.1
 # After this many such questions they are asked only every SELDOM_S: the broker may just be slow, or told to wait.
 ASKED_OFTEN, SELDOM_S = 30, 10.0
+# The pause before a request for metadata is repeated, if connections are lost again and again.
+REDIAL_PAUSE_S = 0.1
 # A call waits at most this long for the next attempt to connect to a broker that is down; then it fails.
 TOLD_S = 0.1
 ONE_LOOP = "create a new client in each event loop"
