@@ -10,6 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from logeion.log.transactions.producers import ProducerStates
+from logeion.log.writer.tier import Tier
 from logeion.tiering.names import CHUNK
 from logeion.wire.errors import OutOfOrderSequenceNumberError
 from tests.sim.clients.clients import Producer
@@ -19,6 +20,7 @@ from tests.sim.tiering_clients import Visitor
 from tests.sim.tiering_faults import TieringFaults
 from tests.sim.tiering_world import BUSY, Plan, TieringWorld
 from tests.sim.world.bucket import DAMAGED, LATE, REFUSED
+from tests.sim.world.disk import Killed
 from tests.sim.world.engine import Violated
 from tests.sim.world.world import TOPIC
 
@@ -253,6 +255,25 @@ def test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_lo
             stage.write(8)
             stage.pause(0.5)
         stage.wait(lambda: "set aside" in stage.gateway_judge.counts)
+
+
+def test_a_follower_that_was_killed_in_its_skip_gives_up_the_remote_records_after_an_unclean_election() -> None:
+    """Its next start completes the skip, and so has a watermark that no process has had before."""
+    with tiered(unclean="on", **APART) as stage:
+        stage.offload()
+        stage.down(3)
+        stage.offload(4)
+        remote_end = stage.truth.end
+        with patch.object(Tier, "finish_reset", side_effect=Killed):
+            stage.hosts[3].start()
+            stage.wait(lambda: stage.said("killed in the middle of a change"))
+            stage.down(3)
+        stage.wipe(2).start()
+        stage.wait(lambda: stage.leads(2) and stage.truth.end == 0)
+        stage.hosts[3].start()
+        stage.wait(lambda: stage.said(f"3:replica/t-0 truncates from {remote_end} to 0"))
+        stage.offload(2)
+        stage.hand_to(3)
 
 
 def test_a_follower_sends_its_reader_back_for_remote_records_and_when_it_is_cut_off() -> None:

@@ -9,7 +9,6 @@ from tests.sim import test_scenarios_tiering as scenarios
 from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.tiering_world import TieringWorld
 from tests.sim.world.bucket import WRITE_FAULTS
-from tests.sim.world.cluster_judge import Replica
 from tests.sim.world.engine import Violated
 
 SEEDS = 24
@@ -45,16 +44,6 @@ def test_one_seed_keeps_the_rules_and_is_one_history() -> None:
     tell(first)
     tell(second)
     assert first.digest() == second.digest()
-
-
-@pytest.mark.parametrize(("found", "known"), [(3, 5), (8, 8), (12, 9)])
-def test_the_judge_takes_a_watermark_saved_just_before_a_crash_for_no_new_one(found, known) -> None:
-    """After an unclean election, a new watermark over the old records would be a violation."""
-    judge, replica = TieringWorld(2).judge, Replica(None, None)
-    replica.saved_watermark, replica.high_watermark = 5, 9
-    judge.replica = lambda host, truth: replica
-    judge.reopened(1, None, found)
-    assert replica.high_watermark == known
 
 
 def test_the_judge_sees_a_cut_off_follower_that_keeps_its_reader(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from logeion.actors import messages as m
 from logeion.actors.controller import brokers
 from tests.sim.stage import Stage
 from tests.sim.unclean_seeds import run_some
-from tests.sim.world.engine import Stuck
+from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.unclean_judge import Awaited, Line, UncleanJudge
 
 pytestmark = pytest.mark.second_tier
@@ -114,6 +114,37 @@ def test_the_old_leader_cuts_committed_records_that_the_new_leader_lacks() -> No
     stage.send(stage.producer(), 8)
     stage.calm()
     assert stage.said("2:replica/t-0 truncates from 10 to 5") == 1
+
+
+def old_leader_with_an_unseen_watermark() -> Stage:
+    """Node 2 is down with ten committed records, and the judge knows its watermark as 5. Node 3 leads without five."""
+    stage = alone("on")
+    stage.down(2)
+    stage.wait(lambda: not stage.isr)
+    stage.hosts[3].start()
+    stage.send(stage.producer(), 8)
+    stage.judge.replica(2, stage.truth).high_watermark = 5
+    return stage
+
+
+def test_the_judge_allows_a_watermark_of_the_old_history_that_a_new_process_finds() -> None:
+    stage = old_leader_with_an_unseen_watermark()
+    stage.calm()
+    assert stage.said("2:replica/t-0 truncates from 10 to 5") == 1
+
+
+@pytest.mark.parametrize(
+    ("found", "raised_to", "verdict"),
+    [(11, None, "watermark 11, which none had"), (5, 10, "holds at offset 5 a batch of epoch 0")],
+    ids=["found above all commits", "raised over lost records"],
+)
+def test_the_judge_allows_no_other_watermark_after_a_start(found, raised_to, verdict) -> None:
+    stage = old_leader_with_an_unseen_watermark()
+    stage.judge.reopened(2, stage.truth)
+    if raised_to:
+        stage.judge.watermark(2, stage.truth, found, leading=False)
+    with pytest.raises(Violated, match=verdict):
+        stage.judge.watermark(2, stage.truth, raised_to or found, leading=False)
 
 
 def test_an_eligible_replica_is_elected_before_one_that_is_out_of_sync() -> None:

@@ -378,11 +378,11 @@ class Judge:
         saved = self.world.hosts[host].disk.watermarks.get(f"{DATA}/{truth.directory}", 0)
         self.replica(host, truth).saved_watermark = saved if busy else None
 
-    def reopened(self, host: int, truth: Truth, high_watermark: int) -> None:
-        """A new process has found this watermark. A busy log may have saved it after the judge's last look."""
+    def reopened(self, host: int, truth: Truth) -> None:
+        """A new process has opened the log. The next watermark is the one that it has found on the disk."""
         replica = self.replica(host, truth)
         if replica.saved_watermark is not None:
-            replica.allow_watermark(max(replica.saved_watermark, high_watermark), "crash of a busy log")
+            replica.allow_watermark(replica.saved_watermark, "crash of a busy log")
 
     def forget(self, host: int, truth: Truth) -> None:
         """The power went, and the watermark is not synced: the next process on this log may know less of it."""

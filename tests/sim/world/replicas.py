@@ -103,7 +103,7 @@ class LogProcess(ShellProcess):
             judge.logged(self.host, truth, leader=self.identity if leading else "", epoch=self.hello.epoch or 0)
             if not self._judged:
                 self._judged = True
-                judge.reopened(self.host, truth, log.high_watermark)
+                judge.reopened(self.host, truth)
             self.judge_watermark(truth, log)
             judge.defers(self.host, truth, self.shell.serving.commits.is_deferring_writes)
 

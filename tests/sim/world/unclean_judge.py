@@ -85,8 +85,8 @@ class UncleanJudge(Judge):
         self.awaited: dict[Key, Awaited] = {}
         # The line that a host's log is of, by the epoch that began it.
         self.tags: dict[tuple[int, Key], int] = {}
-        # (host, partition) whose watermark is not known: the next one is neither a higher nor a lower one.
-        self.unknown: set[tuple[int, Key]] = set()
+        # (host, partition) whose log was just opened: its next watermark comes from the disk, not from a leader.
+        self.just_opened: set[tuple[int, Key]] = set()
         # (host, partition) whose log has failed, or is gone, and was not opened since.
         self.failed: set[tuple[int, Key]] = set()
         # Records that came of an admin's wish, and of a leader's proposal: whom that has vouched for. Not all of them
@@ -331,7 +331,6 @@ class UncleanJudge(Judge):
 
     def forget(self, host: int, truth: Truth) -> None:
         super().forget(host, truth)
-        self.unknown.add((host, truth.key))
         if (
             isinstance(truth, Line)
             and truth.unsynced == host
@@ -349,7 +348,6 @@ class UncleanJudge(Judge):
         awaited = self.awaited.get(key)
         if awaited is not None and awaited.leader == host:
             awaited.held = 0
-        self.unknown.add((host, key))
         self.failed.add((host, key))
 
     def lost_is_known(self, host: int, key: Key) -> None:
@@ -367,6 +365,11 @@ class UncleanJudge(Judge):
         truth.trimmed = max(truth.trimmed, min(deleted, truth.end))
         super()._compare(view, truth, end, what, host)
 
+    def reopened(self, host: int, truth: Truth) -> None:
+        """The last process may have raised the watermark after the judge's last look, and in an older line."""
+        super().reopened(host, truth)
+        self.just_opened.add((host, truth.key))
+
     def watermark(
         self,
         host: int,
@@ -378,8 +381,8 @@ class UncleanJudge(Judge):
     ) -> None:
         key, replica = truth.key, self.replica(host, truth)
         tag = self.tags.get((host, key), -1)
-        known = (host, key) not in self.unknown
-        self.unknown.discard((host, key))
+        from_disk = (host, key) in self.just_opened
+        self.just_opened.discard((host, key))
         if leading:
             self.tags[host, key] = max(tag, since(truth))
             super().watermark(host, truth, high_watermark, leading=True, partition_epoch=partition_epoch)
@@ -388,9 +391,9 @@ class UncleanJudge(Judge):
             return
         if tag < since(truth):
             # It may go back on the way to the newer line; what is new comes from a leader of that.
-            higher = known and high_watermark > replica.high_watermark
+            from_leader = not from_disk and high_watermark > replica.high_watermark
             replica.allow_watermark(high_watermark, "unclean election")
-            if not higher:
+            if not from_leader:
                 truth = self._newest_fit(truth, tag, lambda line: self._fits(replica.here, line, high_watermark))
             self.tags[host, key] = since(truth)
         super().watermark(host, truth, high_watermark, leading=False)
