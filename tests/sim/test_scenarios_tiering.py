@@ -258,7 +258,7 @@ def test_an_unclean_leader_sets_the_other_history_aside_though_its_own_log_is_lo
 
 
 def test_a_follower_that_was_killed_in_its_skip_gives_up_the_remote_records_after_an_unclean_election() -> None:
-    """Its next start completes the skip, and so has a watermark that no process has had before."""
+    """Its next start completes the skip, and so has a watermark that no process of this node has had."""
     with tiered(unclean="on", **APART) as stage:
         stage.offload()
         stage.down(3)

@@ -135,7 +135,7 @@ def test_the_judge_allows_a_watermark_of_the_old_history_that_a_new_process_find
 
 @pytest.mark.parametrize(
     ("found", "raised_to", "verdict"),
-    [(11, None, "watermark 11, which none had"), (5, 10, "holds at offset 5 a batch of epoch 0")],
+    [(11, None, "watermark 11, which none had"), (7, 10, "holds at offset 5 a batch of epoch 0")],
     ids=["found above all commits", "raised over lost records"],
 )
 def test_the_judge_allows_no_other_watermark_after_a_start(found, raised_to, verdict) -> None:

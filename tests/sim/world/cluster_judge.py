@@ -379,7 +379,7 @@ class Judge:
         self.replica(host, truth).saved_watermark = saved if busy else None
 
     def reopened(self, host: int, truth: Truth) -> None:
-        """A new process has opened the log. The next watermark is the one that it has found on the disk."""
+        """A new process has opened the log. If the log was busy, its watermark may fall to the saved one."""
         replica = self.replica(host, truth)
         if replica.saved_watermark is not None:
             replica.allow_watermark(replica.saved_watermark, "crash of a busy log")
