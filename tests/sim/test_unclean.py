@@ -106,23 +106,25 @@ def test_an_election_that_is_allowed_and_does_not_come_is_seen(monkeypatch: pyte
         stage.pause(ELECTED_S)
 
 
-def test_the_old_leader_cuts_committed_records_that_the_new_leader_lacks() -> None:
+def replaced_uncleanly() -> Stage:
+    """Node 2 is down with ten committed records. Node 3 leads with the first five, and has written eight others."""
     stage = alone("on")
     stage.down(2)
     stage.wait(lambda: not stage.isr)
     stage.hosts[3].start()
     stage.send(stage.producer(), 8)
+    return stage
+
+
+def test_the_old_leader_cuts_committed_records_that_the_new_leader_lacks() -> None:
+    stage = replaced_uncleanly()
     stage.calm()
     assert stage.said("2:replica/t-0 truncates from 10 to 5") == 1
 
 
 def old_leader_with_an_unseen_watermark() -> Stage:
-    """Node 2 is down with ten committed records, and the judge knows its watermark as 5. Node 3 leads without five."""
-    stage = alone("on")
-    stage.down(2)
-    stage.wait(lambda: not stage.isr)
-    stage.hosts[3].start()
-    stage.send(stage.producer(), 8)
+    """The judge has last seen node 2's watermark at 5."""
+    stage = replaced_uncleanly()
     stage.judge.replica(2, stage.truth).high_watermark = 5
     return stage
 
