@@ -9,6 +9,7 @@ from tests.sim import test_scenarios_tiering as scenarios
 from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.tiering_world import TieringWorld
 from tests.sim.world.bucket import WRITE_FAULTS
+from tests.sim.world.cluster_judge import Replica
 from tests.sim.world.engine import Violated
 
 SEEDS = 24
@@ -44,6 +45,15 @@ def test_one_seed_keeps_the_rules_and_is_one_history() -> None:
     tell(first)
     tell(second)
     assert first.digest() == second.digest()
+
+
+@pytest.mark.parametrize(("saved", "lowest"), [(5, 5), (12, 9), (None, 9)])
+def test_the_judge_lets_a_watermark_fall_at_a_start_only_to_what_a_busy_log_has_saved(saved, lowest) -> None:
+    judge, replica = TieringWorld(2).judge, Replica(None, None)
+    replica.saved_watermark, replica.high_watermark = saved, 9
+    judge.replica = lambda host, truth: replica
+    judge.reopened(1, None)
+    assert replica.high_watermark == lowest
 
 
 def test_the_judge_sees_a_cut_off_follower_that_keeps_its_reader(monkeypatch: pytest.MonkeyPatch) -> None:
