@@ -150,7 +150,8 @@ class Answer:
 def load_compiled_decoder_if_large(size: int) -> None:
     """Call this before ``size`` bytes are decoded. A program that reads little never looks for compiled code."""
     if size >= COMPILED_FROM_BYTES and _first_load.acquire(blocking=False):
-        with contextlib.suppress(ImportError, OSError):  # without a free file descriptor, for example
+        # The import can fail in any way: another release may have been installed meanwhile.
+        with contextlib.suppress(Exception):
             _load_compiled_decoder()
 
 

@@ -36,6 +36,7 @@ from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get
 import msgspec
 
 from .errors import ArgumentError
+from .time_units import HINT
 from .topics import Topic
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -70,9 +71,9 @@ def coerce_argument(name: str, value: Any, hint: Any) -> Any:
     found = _convert_to_hint(name, value, hint)
     if found is _WRONG:
         # The value may be a password, so the message has only its type.
-        raise ArgumentError(
-            f"{name} must be {_format_expected_type(hint)}, not {'None' if value is None else type(value).__name__}"
-        )
+        text = f"{name} must be {_format_expected_type(hint)}, not {'None' if value is None else type(value).__name__}"
+        is_time = hint is int and isinstance(value, float) and "timestamp" in name
+        raise ArgumentError(f"{text}: it counts milliseconds since 1970. {HINT}" if is_time else text)
     return found
 
 

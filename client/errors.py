@@ -12,6 +12,7 @@ LogeionError
    │  └─ RegistryUnavailableError  the schema registry gives no answer
    ├─ GapError              records were deleted before a scan has read them
    ├─ LockLostError         a job of a queue may run again
+   ├─ RejectError           raised by a handler: its record becomes a dead letter at once
    └─ TransactionError
       ├─ TransactionFailedError    abort, and repeat the work in a new transaction
       ├─ TransactionPendingError   retry the same call
@@ -26,6 +27,10 @@ from logeion.wire.errors import ConfigError, KafkaError, LogeionError, for_code
 
 class ArgumentError(ConfigError, TypeError):
     """An argument or a setting has the wrong type. The message names it. It is a TypeError too."""
+
+
+class HandlerNotRunError(ConfigError):
+    """Internal: a call of the handler does not do the handler's work. No retry would."""
 
 
 class ClientError(LogeionError):
@@ -89,6 +94,17 @@ class GapError(ClientError):
 
 class LockLostError(ClientError):
     """The broker has not confirmed the outcome of a queue's job, and the job's lock is gone. The job may run again."""
+
+
+class RejectError(ClientError):
+    """Raise this in a handler of ``run`` to give its record up without a retry. The dead letter has the message.
+
+    A consumer needs ``safe=True`` for that. Without it, this error ends ``run`` as any other does. For a queue's job it
+    means ``job.reject``.
+    """
+
+    def __init__(self, message: str = "", hint: str = "") -> None:
+        super().__init__(str(message), hint)
 
 
 class TransactionError(ClientError):

@@ -47,6 +47,8 @@ class Totals(NamedTuple):
     handler_s: float
     failed: float
     late: float
+    retries: float
+    dead_letters: float
 
 
 def _read_metric_totals(now: float) -> Totals:
@@ -64,11 +66,13 @@ def _read_metric_totals(now: float) -> Totals:
         handler_s=sum(timed.values()),
         failed=sum(telemetry.FAILED.read_samples().values()) + unsent,
         late=sum(telemetry.LATE.read_samples().values()),
+        retries=sum(telemetry.RETRIES.read_samples().values()),
+        dead_letters=sum(telemetry.DEAD_LETTERS.read_samples().values()),
     )
 
 
 class Reporter:
-    """Writes the lines ``figures PID JSON``. In each, ``failed`` and ``late`` count from the line before."""
+    """Writes the lines ``figures PID JSON``. In each, the counts are those since the line before."""
 
     def __init__(self, pipe: str, now: float) -> None:
         self._pipe = pipe
@@ -89,11 +93,14 @@ class Reporter:
         figures: dict[str, float] = {
             "failed": int(totals.failed - before.failed),
             "late": int(totals.late - before.late),
+            "retries": int(totals.retries - before.retries),
+            "dead_letters": int(totals.dead_letters - before.dead_letters),
         }
         if not last and now > first.at:
             figures["in_per_s"] = (totals.consumed - first.consumed) / (now - first.at)
             figures["out_per_s"] = (totals.sent - first.sent) / (now - first.at)
             figures["restoring"] = int(sum(telemetry.RESTORE_LEFT.read_samples().values()))
+            figures["outage_s"] = int(max(telemetry.OUTAGE_TIME.read_samples().values(), default=0))
             if lags := telemetry.LAG.read_samples():
                 figures["lag"] = int(sum(lags.values()))
             if totals.handled > first.handled:

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import os
 import socket
+import sys
 import threading
 from typing import Protocol
 from weakref import WeakSet
@@ -38,8 +39,13 @@ _headless = _by_thread = False
 
 
 def skips_exit_handlers() -> bool:
-    """Whether this process ends with its last thread, without Python's exit handlers."""
-    return _headless
+    """Whether this process ends with its last thread, without any exit handlers.
+
+    A child of ``multiprocessing`` runs that module's own, whichever thread has forked it. Its own forks do not.
+    """
+    process = sys.modules.get("multiprocessing.process")
+    parent = None if process is None else process.parent_process()
+    return _headless and (parent is None or parent.pid != _parent)
 
 
 def register_for_fork(client: Forked) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 import struct
 import zlib
@@ -34,11 +35,11 @@ def _murmur2_in_python(data: bytes, seed: int) -> int:
 
 def _load_fastest_murmur2() -> Callable[[bytes, int], int]:
     """setup.cfg asks for the library only on common platforms, because it needs Rust where it has no wheel."""
-    try:
+    with contextlib.suppress(Exception):
         from murmurhash2 import murmurhash2
-    except ImportError:
-        return _murmur2_in_python
-    return murmurhash2
+
+        return murmurhash2
+    return _murmur2_in_python
 
 
 _hash = _load_fastest_murmur2()

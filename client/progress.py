@@ -25,6 +25,7 @@ class ReadProgress:
         "_reached",
         "_skipped",
         "_skips",
+        "asked",
         "committed",
         "finished",
         "gathered",
@@ -45,6 +46,7 @@ class ReadProgress:
         self.finished: int = -1
         self._reached = -1  # ``committable_offset`` when a gap was last replaced
         self._floor = -1  # no commit is lower: a request with this offset may have arrived
+        self.asked: int = -1  # after the highest record whose handler has called ``commit``
         self.committed: int = -1
         self.settled: int = start  # the start or the last commit: after an aborted transaction, reading returns here
         self.sought: int = -1  # the offset of the seek that made this ReadProgress, until the next commit
@@ -75,6 +77,7 @@ class ReadProgress:
         anew = copy.copy(self)
         anew._reached, anew._fetched, anew._skipped, anew._skips = self.committable_offset, (-1, -1), (-1, -1), set()
         anew.handed = anew.gathered = self.finished
+        anew.asked = min(self.asked, self.finished)
         return anew
 
     def mark_skipped(self, offset: int) -> None:
@@ -121,6 +124,10 @@ class ReadProgress:
     def has_unused_seek(self) -> bool:
         """Whether nothing was finished or committed since the seek."""
         return 0 <= self.sought == self.finished == self.settled
+
+    def ask_for_commit(self, end: int) -> None:
+        """Notes that the program wants the records before ``end`` committed, once they are finished."""
+        self.asked = max(self.asked, end)
 
     def begin_commit(self, offset: int) -> None:
         """Notes that a commit of this offset is sent. It may arrive even if it seems to fail."""

@@ -172,10 +172,23 @@ class ConsumerSettings(FetchSettings, total=False):
     """The default size limit of a batch of ``batches()``. Default: ``500``."""
     partition_assignment_strategy: Sequence[str]
     """For the classic protocol: the assignors, by preference. With ``"cooperative-sticky"`` alone, members go on
-    reading during a rebalance. Default: ``("range", "cooperative-sticky")``."""
+    reading during a rebalance. Unless you set this, so do members with ``safe=True``. Default:
+    ``("range", "cooperative-sticky")``."""
     until: Literal["end"] | None
     """With ``"end"`` a loop ends where the partitions ended when the consumer started. ``auto_offset_reset`` is then
     ``"earliest"`` unless you set it. Without this option a loop waits for new records."""
+    safe: bool
+    """With ``True``, ``run`` retries a record whose handler raises. It waits for the end of an outage, and makes a dead
+    letter of a bad record. It needs a group. ``auto_offset_reset`` is then ``"earliest"`` unless you set it. Rebalances
+    move only the partitions that change their member, also in a loop. Default: ``False``."""
+    max_attempts: int
+    """With ``safe``: a record becomes a dead letter after this many failed calls, at least 2. Calls in an outage do not
+    count. Default: ``3``."""
+    retry_delays_ms: Sequence[float]
+    """With ``safe``: the waits after a record's failed calls. The last one repeats. Default:
+    ``(100, 500, 2500, 5000)``."""
+    dead_letter_topic: str
+    """With ``safe``: the topic of the dead letters, instead of ``dlq.<group>``. ``run`` creates it if it is missing."""
 
 
 class QueueSettings(TypedDict, total=False):
@@ -222,6 +235,7 @@ class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, RegistrySet
 # Settings of other Kafka clients that this client does not have, and what its error says about each.
 ABSENT = {
     "consumer_timeout_ms": 'use until="end" to stop at the end of the topic, or poll(timeout) to stop after a silence',
+    **dict.fromkeys(("start", "since"), "a consumer begins by auto_offset_reset; seek and seek_to_time move it"),
     "retries": "use delivery_timeout_ms, which limits the retries by time",
     "max_in_flight_requests_per_connection": "leave it out: it is always 5, and an idempotent producer keeps the order",
     "key_deserializer": "give the topic a type instead: Topic(name, key=…, value=…)",
@@ -230,6 +244,12 @@ ABSENT = {
 
 
 _NEVER_NONE = (str, Sequence[str], Callable[[Any], bytes | None])
+
+
+def reject_settings_dict(call: str, *arguments: object) -> None:
+    """Raises ConfigError for confluent-kafka's first argument. Its keys would be taken for hosts or topics."""
+    if any(isinstance(given, Mapping) and "bootstrap.servers" in given for given in arguments):
+        raise ConfigError(f"a dict of settings goes into config: write {call}")
 
 
 def validate_settings(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> dict[str, Any]:
@@ -325,6 +345,8 @@ def _parse_property_value(name: str, text: str, declared: str) -> Any:
         return text.lower() == "true"
     if name == "acks" and text != "all":
         return int(text) if text in ("0", "1", "-1") else text
+    if declared == "Sequence[float]":
+        return [_parse_property_value(name, part, "float") for part in text.split(",")]
     if declared == "Sequence[str]":
         return [part.strip() for part in text.split(",") if part.strip()]
     if declared.startswith("Callable"):

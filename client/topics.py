@@ -313,23 +313,6 @@ def raw_topic(name: str) -> Topic[bytes, bytes]:
     return Topic(name)
 
 
-def dead_letter_headers(error: DecodeError) -> list[tuple[str, bytes | None]]:
-    """The headers of a dead-letter record: the record's own, then its original place and the error."""
-    return failure_headers(error.where, error.raw, str(error))
-
-
-def failure_headers(where: TopicPartition, raw: RawRecord, error: str) -> list[tuple[str, bytes | None]]:
-    """``dead_letter_headers`` for a record that has failed in any way."""
-    return [
-        *raw.headers,
-        ("logeion.dead-letter.topic", where.topic.encode()),
-        ("logeion.dead-letter.partition", b"%d" % where.partition),
-        ("logeion.dead-letter.offset", b"%d" % raw.offset),
-        ("logeion.dead-letter.timestamp", b"%d" % raw.timestamp),
-        ("logeion.dead-letter.error", error.encode(errors="backslashreplace")),
-    ]
-
-
 def _make_decode_error(where: TopicPartition, raw: RawRecord, part: str, cause: ValueError) -> DecodeError:
     return DecodeError(where, raw, f"the {part} cannot be decoded: {cause}")
 

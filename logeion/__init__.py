@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from .client.errors import LockLostError as LockLostError
     from .client.errors import RegistryError as RegistryError
     from .client.errors import RegistryUnavailableError as RegistryUnavailableError
+    from .client.errors import RejectError as RejectError
     from .client.errors import TransactionError as TransactionError
     from .client.errors import TransactionFailedError as TransactionFailedError
     from .client.errors import TransactionFatalError as TransactionFatalError
@@ -75,6 +76,7 @@ _HOMES = {
     "Job": "logeion.client.queues.jobs",
     "Receipt": "logeion.client.queues.jobs",
     "LockLostError": "logeion.client.errors",
+    "RejectError": "logeion.client.errors",
     "TopicScan": "logeion.client.frames.scan",
     "GapError": "logeion.client.errors",
     "connect": "logeion.client.blocking.client",

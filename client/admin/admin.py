@@ -6,6 +6,7 @@ After a change of an operation's signature or docstring, ``make blocking-admin``
 from __future__ import annotations
 
 import contextlib
+import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, cast
 
@@ -23,11 +24,15 @@ from ..settings import ClientSettings, validate_settings
 from ..topics import TopicName, topic_name_of
 from .access import Access
 from .controller import REQUEST
+from .letter_sources import UNKNOWN_REQUEST, default_dead_letter_topic, describe_letter_source
 from .letters import DeadLetter, newest_dead_letters
 from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
 from .redrive import Redrive, Redriven
+from .topic_differences import compare_counts, compare_settings
 from .transactions import Transactions
+
+log: logging.Logger = logging.getLogger("logeion.client")
 
 CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 19, 20, 21
 DESCRIBE_CONFIGS, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 32, 37, 44
@@ -138,17 +143,16 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """Creates a topic and returns once all of its partitions have leaders.
 
         -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
-        Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is.
+        Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is. If it lacks the
+        partitions, replicas or settings that are given here, a warning is logged.
         """
-        name = topic_name_of(name)
+        name, existed = topic_name_of(name), False
+        texts = {key: _format_config_value(value) for key, value in (configs or {}).items()}
         topic = apis.CreatableTopic(
             name=name,
             num_partitions=partitions,
             replication_factor=replication_factor,
-            configs=[
-                apis.CreatableTopicConfig(name=key, value=_format_config_value(value))
-                for key, value in (configs or {}).items()
-            ],
+            configs=[apis.CreatableTopicConfig(name=key, value=text) for key, text in texts.items()],
         )
         request = apis.CreateTopicsRequest(
             topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
@@ -164,10 +168,13 @@ class Admin(Queues, Access, Transactions, Mirrors):
         except errors.TopicAlreadyExistsError:
             if not exist_ok:
                 raise
+            existed = True
         if not validate_only:
             # The right to create a topic does not include the right to describe it.
             with contextlib.suppress(errors.TopicAuthorizationFailedError):
                 await self._cluster.retrying(lambda: self._require_partition_leaders(name), what=f"leaders of {name!r}")
+        if existed and (warning := await describe_topic_differences(self, name, partitions, replication_factor, texts)):
+            log.warning("%s", warning)
 
     async def delete_topic(self, name: TopicName) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
@@ -278,7 +285,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """
         return await self._controller.call(api_key, request)
 
-    # The settings and dead letters of queues
+    # The settings of queues, and dead letters
 
     async def queue_configs(self, name: str, *, node: int | None = None) -> list[ConfigValue]:
         """The queue's settings, sorted by name, as broker ``node`` or any broker knows them."""
@@ -288,41 +295,50 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         await self._alter_configs(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
 
-    async def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
-        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError.
+    async def dead_letters(self, name: str, *, limit: int = 100, source: TopicName | None = None) -> list[DeadLetter]:
+        """The newest dead letters of a queue, a group or a processor, the newest first. Raises ConfigError.
 
-        In a topic that several queues share, the call looks past 10,000 dead letters of other queues.
+        ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
+        of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
         """
         if limit < 1:
             raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
-        return await newest_dead_letters(self._cluster, name, await self._dead_letter_topic(name), limit)
+        topic = await find_letters_topic(self, name) if source is None else topic_name_of(source)
+        letters = await describe_letter_source(self, name, topic, to_list=True)
+        return await newest_dead_letters(self._cluster, letters, limit)
+
+    async def redrive(
+        self,
+        name: str,
+        *,
+        source: TopicName | None = None,
+        to: TopicName | None = None,
+        limit: int | None = None,
+        dry_run: bool = False,
+    ) -> Redriven:
+        """Sends the new dead letters of a queue, a group or a processor back, or ``to`` another topic.
+
+        Every other group of these topics gets the records a second time. Unlike the command, this call does not check
+        for other groups or for a compacted topic. ``dry_run`` only counts the letters. ``source`` is the letters'
+        topic, as for ``dead_letters``. Raises ConfigError.
+
+        Each record goes to the end of its key's partition, with the current time and the header
+        ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
+
+        A name has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
+        ``group.min.session.timeout.ms`` is above that. If the topic refuses a record, the redrive stops there, and the
+        error says how to skip it. After such a stop or an interruption, up to 500 records may be sent twice.
+        """
+        to = None if to is None else topic_name_of(to)
+        topic = await find_letters_topic(self, name) if source is None else topic_name_of(source)
+        letters = await describe_letter_source(self, name, topic)
+        return await Redrive(self._cluster, letters, to).run(limit, dry_run=dry_run)
 
     async def redrive_queue(
         self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
     ) -> Redriven:
-        """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
-
-        Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
-
-        Unlike the command, this call does not check for other groups or for a compacted topic. Each job goes to its old
-        partition, with the header ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
-
-        A queue has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
-        ``group.min.session.timeout.ms`` is above that. If the topic refuses a job, the redrive stops there, and the
-        error says how to skip it. After such a stop or an interruption, up to 500 jobs may be sent twice.
-        """
-        to = None if to is None else topic_name_of(to)
-        letters = await self._dead_letter_topic(name)
-        topics = {where.topic for where in await self.queue_backlog(name)}
-        return await Redrive(self._cluster, name, letters, topics, to).run(limit, dry_run=dry_run)
-
-    async def _dead_letter_topic(self, name: str) -> str:
-        letters = next(
-            (setting.value for setting in await self.queue_configs(name) if setting.name == DEAD_LETTER_TOPIC), None
-        )
-        if not letters:
-            raise errors.ConfigError(f"queue {name!r} keeps no dead letters: its setting {DEAD_LETTER_TOPIC} is empty")
-        return letters
+        """The same as ``redrive``."""
+        return await self.redrive(name, to=to, limit=limit, dry_run=dry_run)
 
     # The requests about topics and settings
 
@@ -375,6 +391,20 @@ class Admin(Queues, Access, Transactions, Mirrors):
             raise refused
 
 
+async def describe_topic_differences(
+    admin: Admin, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
+) -> str | None:
+    """A warning if the topic differs. What was not asked for (-1), or what the user may not see, is not compared."""
+    differences = []
+    with contextlib.suppress(errors.LogeionError):
+        if partitions > 0 or replication_factor > 0:
+            differences += compare_counts(await admin.topic(name), partitions, replication_factor)
+        if configs:
+            found = {config.name: config.value for config in await admin.topic_configs(name)}
+            differences += compare_settings(found, configs)
+    return f"topic {name!r} exists, and stays as it is: {'; '.join(differences)}" if differences else None
+
+
 async def describe_configs(
     cluster: Cluster, kind: int, name: str, keys: Iterable[str] | None, node: int | None = None
 ) -> list[ConfigValue]:
@@ -422,3 +452,20 @@ def _raise_if_error(answer: object, about: str) -> None:
         kind: type[errors.KafkaError] = errors.for_code(entry.error_code)
         message = entry.error_message or (kind.__doc__ or "").strip()
         raise kind(message if about.partition(" ")[2] in message else f"{about}: {message}")
+
+
+async def find_letters_topic(admin: Admin, name: str) -> str:
+    """The topic that the queue's setting names; else the default topic, if that exists. Raises ConfigError."""
+    with contextlib.suppress(*UNKNOWN_REQUEST):
+        for setting in await admin.queue_configs(name):
+            if setting.name == DEAD_LETTER_TOPIC and setting.value:
+                return setting.value
+    topic = default_dead_letter_topic(name)
+    try:
+        await admin.topic(topic)
+    except (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError):
+        raise errors.ConfigError(
+            f"{name!r} keeps no dead letters in {topic!r}, or this user may not see that topic. A queue keeps them "
+            "after `logeion queue setup`. If a program names another topic for them, give it (--from TOPIC, or source=)"
+        ) from None
+    return topic

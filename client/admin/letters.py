@@ -1,4 +1,4 @@
-"""Lists the newest dead letters of a queue, each with why its job died."""
+"""Lists the newest dead letters of a queue, a group or a processor, each with its reason."""
 
 from __future__ import annotations
 
@@ -13,18 +13,25 @@ from logeion.wire.records import Record
 
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import Scan, for_each_concurrently
+from ..letter_headers import Origin, format_place
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
-from .redrive import LETTER_PREFIX, Unpack, decode_batch, fetch_offset_ranges, parse_dead_letter, progress_group_id
+from .letter_sources import LetterSource
+from .redrive import Unpack, decode_batch, fetch_offset_ranges, parse_dead_letter, progress_group_id
 
-# Queues may share a topic. The search in a partition ends after ``OTHERS_MAX`` offsets without a letter of this queue.
+# Groups may share a topic. The search in a partition ends after ``OTHERS_MAX`` offsets without a letter of this group.
 OTHERS_MAX = 10_000
 
 
 class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a dead job was, and why it died. Each text is one line.
+    """Where a dead record or job was, and why it died. Each text is one line.
 
-    In its topic, a dead letter has the headers ``__dlq.errors.topic``, ``.partition``, ``.offset``, ``.group``,
+    A letter of a group, of a processor or of ``on_decode_error`` has the record's key, value and headers. The headers
+    ``logeion.dead-letter.topic``, ``.partition``, ``.offset``, ``.timestamp`` and ``.error`` follow. So do ``.group``,
+    ``.exception`` and ``.attempts``, if they are known, and ``.partitioner`` if murmur2 has placed the record. If the
+    letter's topic refuses the record's size, the letter has no copy, and has ``.omitted``.
+
+    A queue's dead letter has the headers ``__dlq.errors.topic``, ``.partition``, ``.offset``, ``.group``,
     ``.delivery.count``, ``.message``, ``.exception``, ``.reason`` and ``.reason.delivery.count``. It is timestamped
     when it is written, so it stays for the whole ``retention.ms`` of its topic.
 
@@ -41,17 +48,17 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
     partition: int
     """The job's partition."""
     offset: int
-    """The job's offset."""
+    """The job's offset; -1 if a processor's timer or window has failed. A redrive leaves such a letter out."""
     timestamp_ms: int
     """When the letter was written, in milliseconds since 1970."""
     delivery_count: int | None
     """The number of attempts."""
     message: str
-    """The broker's words: the job was rejected, or its attempts were used up."""
+    """The broker's words: the job was rejected, or its attempts were used up. Empty if a client wrote the letter."""
     exception: str
     """The class of the exception that a worker gave as the last reason; else empty."""
     reason: str
-    """The text of the last reason. It is empty unless the letter copies the record."""
+    """The text of the last reason. A queue's letter has it only if it copies the record."""
     reason_delivery_count: int | None
     """The attempt that gave the last reason. Later attempts gave none, as when a worker is killed."""
     redriven: bool | None
@@ -65,16 +72,17 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def newest_dead_letters(
-    cluster: Cluster, queue: str, topic: str, limit: int, unpack: Unpack = decode_batch
+    cluster: Cluster, source: LetterSource, limit: int, unpack: Unpack = decode_batch
 ) -> list[DeadLetter]:
-    """At most ``limit`` letters of the queue in this topic, the newest first. Raises LogeionError."""
+    """At most ``limit`` letters, the newest first. Raises LogeionError."""
+    topic = source.topic
     logs, done = await fetch_offset_ranges(cluster, topic), None
     with contextlib.suppress(GroupAuthorizationFailedError):
-        done = await GroupOffsets(cluster).fetch_offsets(progress_group_id(queue))
+        done = await GroupOffsets(cluster).fetch_offsets(progress_group_id(source.name))
     found: list[DeadLetter] = []
 
     async def scan_partition(where: TopicPartition) -> None:
-        scan = Scan(cluster, where, (await cluster.topic(topic)).topic_id, committed=False)
+        scan = Scan(cluster, where, (await cluster.topic(topic)).topic_id, committed=True)
         start, _, end = logs[where]
         sent_below = None if done is None else done.get(where, 0) if done.get(where, 0) <= end else 0
         lacking, window, oldest = limit, limit, end
@@ -84,7 +92,7 @@ async def newest_dead_letters(
                 async for header, batch, shown in scan.iter_batches(first, end):
                     for record in unpack(batch, header) if shown else ():
                         if first <= record.offset < end and (
-                            letter := _parse_dead_letter(record, queue, where, sent_below)
+                            letter := _parse_dead_letter(record, source, where, sent_below)
                         ):
                             some.append(letter)
                 found.extend(some)
@@ -97,18 +105,28 @@ async def newest_dead_letters(
     return found
 
 
-def _parse_dead_letter(record: Record, queue: str, where: TopicPartition, sent_below: int | None) -> DeadLetter | None:
-    if (letter := parse_dead_letter(record, queue)) is None:
+def _to_queue_notes(origin: Origin) -> dict[str, bytes]:
+    """The notes of a client's letter, under the names that a queue's letter has for them."""
+    notes = origin.notes
+    reason = notes.get("error", b"").removeprefix(format_place(origin.place, origin.offset).encode())
+    exception, attempts = notes.get("exception", b""), notes.get("attempts", b"")
+    return {
+        "exception": exception,
+        "reason": b"" if reason == exception else reason.removeprefix(exception + b": "),
+        "delivery.count": attempts,
+        "reason.delivery.count": attempts,
+    }
+
+
+def _parse_dead_letter(
+    record: Record, source: LetterSource, where: TopicPartition, sent_below: int | None
+) -> DeadLetter | None:
+    if (letter := parse_dead_letter(record, source)) is None:
         return None
-    # The broker's headers begin with the topic. Those before it are the job's own, and may have the same names.
-    notes: dict[str, bytes | None] = {}
-    for name, value in record.headers:
-        if name == f"{LETTER_PREFIX}topic":
-            notes.clear()
-        notes[name] = value
+    notes = letter.origin.notes if letter.origin.is_of_queue else _to_queue_notes(letter.origin)
 
     def header_text(name: str) -> str:
-        return to_printable_line((notes.get(LETTER_PREFIX + name) or b"").decode(errors="replace"))
+        return to_printable_line(notes.get(name, b"").decode(errors="replace"))
 
     def header_int(name: str) -> int | None:
         return int(header_text(name)) if header_text(name).isdecimal() else None
@@ -123,7 +141,7 @@ def _parse_dead_letter(record: Record, queue: str, where: TopicPartition, sent_b
         exception=header_text("exception"),
         reason=header_text("reason"),
         reason_delivery_count=header_int("reason.delivery.count"),
-        redriven=None if sent_below is None else record.offset < sent_below,
+        redriven=None if sent_below is None else record.offset < sent_below and letter.offset >= 0,
         letter_topic=where.topic,
         letter_partition=where.partition,
         letter_offset=record.offset,

@@ -62,7 +62,8 @@ def build_source_cluster(source: Source, secrets: Secrets, *, scratch: Path | No
     settings.update(secrets.texts.items())
     if not secrets.files:
         return Cluster(source.bootstrap_servers, security=security_from_settings(settings), **options)
-    with tempfile.TemporaryDirectory(dir=scratch) as folder:
+    # After a kill, the node's next start knows the folder by this name, and removes the keys.
+    with tempfile.TemporaryDirectory(prefix="mirror-keys-", dir=scratch) as folder:
         for name, content in secrets.files.items():
             settings[name] = Path(folder, name)
             settings[name].write_bytes(content)

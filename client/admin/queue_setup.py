@@ -1,12 +1,13 @@
-"""Makes a queue safe: delays before retries, whole dead letters, and no jobs of aborted transactions."""
+"""Makes a queue safe: delays before retries, whole dead letters, and no jobs of aborted transactions.
+
+Groups and processors get their topics of dead letters in the same way.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import logging
-import re
-import zlib
 from collections.abc import Collection, Mapping, Sequence
 
 from logeion.wire import errors
@@ -15,6 +16,7 @@ from ..errors import ConnectError
 from ..net.cluster import Cluster
 from .admin import Admin, ConfigValue
 from .controller import Controller
+from .letter_sources import default_dead_letter_topic as default_dead_letter_topic
 from .operations import Operations
 from .queues import DEAD_LETTER_TOPIC
 
@@ -34,12 +36,6 @@ OFFSETS_KEPT, POLICY = "offsets.retention.minutes", "log.cleanup.policy"
 RETENTION_UNITS_MS = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 # How long the brokers may take to tell these settings.
 ASK_S = 10.0
-
-
-def default_dead_letter_topic(group: str) -> str:
-    """The default topic for a queue's dead letters. Not every name of a group fits into that of a topic."""
-    plain = re.sub(r"[^A-Za-z0-9._-]", "-", group)[:200]
-    return f"dlq.{group}" if plain == group else f"dlq.{plain}-{zlib.crc32(group.encode()):08x}"
 
 
 def choose_letters_retention_ms(brokers: Sequence[Mapping[str, str]]) -> int | None:
@@ -77,6 +73,50 @@ async def fetch_broker_retentions(cluster: Cluster, *, of_all: bool = True) -> l
     return brokers
 
 
+async def create_missing_letters_topic(cluster: Cluster, name: str) -> bool:
+    """Returns whether this call has created the topic. Raises LogeionError."""
+    admin = Admin(cluster)
+    with contextlib.suppress(errors.UnknownTopicOrPartitionError):
+        await admin.topic(name)
+        return False
+    configs = {"cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
+    if kept_ms := choose_letters_retention_ms(await fetch_broker_retentions(cluster)):
+        configs["retention.ms"] = str(kept_ms)
+    try:
+        try:
+            await admin.create_topic(name, configs=configs | {TAKES_LETTERS: "true"})
+        except errors.InvalidConfigError:  # Apache Kafka before 4.4 lacks that setting, which only queues need
+            await admin.create_topic(name, configs=configs)
+    except errors.TopicAlreadyExistsError:
+        return False
+    return True
+
+
+async def try_to_create_letters_topic(cluster: Cluster, name: str) -> None:
+    """After a refusal the first letter may still create the topic, with the brokers' defaults. Raises LogeionError."""
+    with contextlib.suppress(errors.KafkaError):
+        await create_missing_letters_topic(cluster, name)
+
+
+async def check_takes_letters(cluster: Cluster, name: str, owner: str, *, from_broker: bool) -> None:
+    """Raises ConfigError if the topic would lose letters, or would refuse those that come ``from_broker``."""
+    try:
+        found = await cluster.retrying(lambda: Admin(cluster).topic_configs(name), what=f"settings of {name!r}")
+    except errors.TopicAuthorizationFailedError:
+        return  # a client needs only the right to write; a letter that the topic refuses waits
+    values = {setting.name: (setting.value or "").lower() for setting in found}
+    if "compact" in values.get("cleanup.policy", ""):
+        repair = "cleanup.policy=delete"
+    elif from_broker and values.get(TAKES_LETTERS) != "true":
+        repair = f"{TAKES_LETTERS}=true"
+    else:
+        return
+    raise errors.ConfigError(
+        f"topic {name!r} exists, but cannot keep the dead letters of {owner}: "
+        f"run `logeion topic config {name} --set {repair}`"
+    )
+
+
 class QueueSetup:
     """The settings of one queue, which need not exist yet. All methods raise LogeionError."""
 
@@ -112,7 +152,8 @@ class QueueSetup:
             )
         defaults = {DEAD_LETTER_TOPIC: default_dead_letter_topic(self._group)} | SAFE
         wanted = {key: own.get(key, value) for key, value in defaults.items() if key in known}
-        await self._ensure_dead_letter_topic(wanted[DEAD_LETTER_TOPIC])
+        if not await create_missing_letters_topic(self._cluster, topic := wanted[DEAD_LETTER_TOPIC]):
+            await check_takes_letters(self._cluster, topic, f"queue {self._group!r}", from_broker=True)
         await self.add_missing_settings(wanted)
 
     async def add_missing_settings(self, defaults: Mapping[str, str]) -> None:
@@ -133,32 +174,6 @@ class QueueSetup:
                     _group_overrides(await self._admin.queue_configs(self._group, node=node))
                 ):
                     raise errors.RequestTimedOutError(f"broker {node} has not heard of {min(unknown)} yet")
-
-    async def _ensure_dead_letter_topic(self, name: str) -> None:
-        try:
-            await self._admin.topic(name)
-        except errors.UnknownTopicOrPartitionError:
-            configs = {TAKES_LETTERS: "true", "cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
-            if kept_ms := choose_letters_retention_ms(await fetch_broker_retentions(self._cluster)):
-                configs["retention.ms"] = str(kept_ms)
-            with contextlib.suppress(errors.TopicAlreadyExistsError):
-                await self._admin.create_topic(name, configs=configs)
-                return
-        try:
-            found = await self._cluster.retrying(lambda: self._admin.topic_configs(name), what=f"settings of {name!r}")
-        except errors.TopicAuthorizationFailedError:
-            return  # a worker needs only the right to write; a letter that the topic refuses waits
-        values = {setting.name: (setting.value or "").lower() for setting in found}
-        if "compact" in values.get("cleanup.policy", ""):
-            repair = "cleanup.policy=delete"
-        elif values.get(TAKES_LETTERS) != "true":
-            repair = f"{TAKES_LETTERS}=true"
-        else:
-            return
-        raise errors.ConfigError(
-            f"topic {name!r} exists, but cannot keep the dead letters of queue {self._group!r}: "
-            f"run `logeion topic config {name} --set {repair}`"
-        )
 
 
 def _group_overrides(settings: list[ConfigValue]) -> dict[str, str]:

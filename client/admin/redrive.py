@@ -1,4 +1,4 @@
-"""Sends the dead letters of a queue back to their topics.
+"""Sends the dead letters of a queue, a group or a processor back to their topics.
 
 No letter is deleted. A consumer group remembers which letters were sent, and moves on only after the brokers have
 acknowledged them. So an interrupted redrive may send a letter twice, but leaves none out. Only the group's
@@ -10,13 +10,13 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
 from logeion.wire.batch import BatchHeader, verify_crc
-from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, TopicAuthorizationFailedError
+from logeion.wire.errors import LogeionError, MessageTooLargeError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.receipts import REDRIVE_PREFIX
 from logeion.wire.records import Record, decode_batch_records
 
@@ -24,13 +24,14 @@ from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import FETCH_BYTES, Scan
 from ..errors import ClientError, said
+from ..letter_headers import Origin, parse_origin
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Producer
 from .group_lock import GroupLock
+from .letter_sources import LetterSource
 from .places import Place, Placed, resolve_target_offsets
 
-LETTER_PREFIX = "__dlq.errors."
 REDRIVE_HEADER = "logeion.redrive.group"
 # The most letters between two commits.
 TOGETHER = 500
@@ -48,22 +49,37 @@ class Redriven(msgspec.Struct, frozen=True):
     sent: dict[str, int]
     """The number of sent letters, by topic."""
     empty: int
-    """The number of letters that have no copy of their job, and whose original is gone."""
+    """The number of letters that have no copy of their record, and whose original is gone."""
 
 
 @dataclass(frozen=True, eq=False)
 class Letter:
-    """A dead letter: its own offset (``at``), the place and offset of its job, and the job as far as it is copied."""
+    """A dead letter: its own offset (``at``), what its headers tell, and the job as far as it is copied."""
 
     at: int
-    place: TopicPartition
-    offset: int
+    origin: Origin
     job: Record
 
+    @property
+    def place(self) -> TopicPartition:
+        """The job's partition."""
+        return self.origin.place
 
-def progress_group_id(queue: str) -> str:
-    """The consumer group that remembers how far the queue's dead letters were sent back."""
-    return REDRIVE_PREFIX + queue
+    @property
+    def offset(self) -> int:
+        """The job's offset."""
+        return self.origin.offset
+
+    @property
+    def may_lack_parts(self) -> bool:
+        """Whether the original may have more. A client's letter has all of its record, or nothing."""
+        job = self.job
+        return not job.headers and (self.origin.is_of_queue or (job.key is None and job.value is None))
+
+
+def progress_group_id(name: str) -> str:
+    """The consumer group that remembers how far the dead letters of this queue or group were sent back."""
+    return REDRIVE_PREFIX + name
 
 
 def decode_batch(batch: memoryview, header: BatchHeader) -> list[Record]:
@@ -73,24 +89,16 @@ def decode_batch(batch: memoryview, header: BatchHeader) -> list[Record]:
 
 
 async def fetch_offset_ranges(cluster: Cluster, topic: str) -> dict[TopicPartition, Placed]:
-    """The start and the end of each partition. Raises KafkaError."""
-    partitions = (await cluster.topic(topic, fresh=True)).partitions
-    return await resolve_target_offsets(cluster, [TopicPartition(topic, row.index) for row in partitions], Place())
+    """The start and the end of each partition, before a processor's open transaction. Raises KafkaError."""
+    partitions = [TopicPartition(topic, row.index) for row in (await cluster.topic(topic, fresh=True)).partitions]
+    return await resolve_target_offsets(cluster, partitions, Place(), committed=True)
 
 
-def parse_dead_letter(record: Record, queue: str) -> Letter | None:
-    """The record as a dead letter of this queue; None for any other record. Several queues may share the topic."""
-    about = {
-        name.removeprefix(LETTER_PREFIX): value or b"" for name, value in record.headers if _is_dead_letter_header(name)
-    }
-    try:
-        if about["group"].decode() != queue:
-            return None
-        place, offset = TopicPartition(about["topic"].decode(), int(about["partition"])), int(about["offset"])
-    except (KeyError, ValueError):
+def parse_dead_letter(record: Record, source: LetterSource) -> Letter | None:
+    """The record as a dead letter of this source; None for any other record."""
+    if (origin := parse_origin(record.headers)) is None or not source.owns(origin):
         return None
-    own = [header for header in record.headers if not _is_dead_letter_header(header[0])]
-    return Letter(record.offset, place, offset, Record(key=record.key, value=record.value, headers=own))
+    return Letter(record.offset, origin, Record(key=record.key, value=record.value, headers=origin.own))
 
 
 def record_to_resend(letter: Letter, original: Record | None) -> Record | None:
@@ -109,25 +117,18 @@ def _stuck_letter_error(error: LogeionError, group: str, where: TopicPartition, 
     )
 
 
-def _is_dead_letter_header(header: str) -> bool:
-    return header.startswith(LETTER_PREFIX)
-
-
 class Redrive:
-    """One redrive of the letters that are in ``letters_topic`` at its start. ``topics`` are those of the queue."""
+    """One redrive of the letters that are in the source's topic at its start."""
 
     def __init__(
         self,
         cluster: Cluster,
-        queue: str,
-        letters_topic: str,
-        topics: Collection[str],
+        source: LetterSource,
         to: str | None,
         unpack: Unpack = decode_batch,
         together: int = TOGETHER,
     ) -> None:
-        self._cluster, self._queue, self._letters_topic = cluster, queue, letters_topic
-        self._topics, self._to = topics, to
+        self._cluster, self._source, self._to = cluster, source, to
         self._unpack, self._together = unpack, together
         self._sent: Counter[str] = Counter()
         self._empty = 0
@@ -138,17 +139,17 @@ class Redrive:
             await self._cluster.topic(self._to, fresh=True)
         if dry_run:
             return await self._resend_or_count(limit, None)
-        lock = GroupLock(self._cluster, progress_group_id(self._queue), f"redrive of queue {self._queue!r}")
+        lock = GroupLock(self._cluster, progress_group_id(self._source.name), f"redrive of {self._source.owner}")
         async with lock.hold():
             return await self._resend_or_count(limit, lock)
 
     async def _resend_or_count(self, limit: int | None, lock: GroupLock | None) -> Redriven:
         """Without the lock, the letters are only counted."""
-        group = progress_group_id(self._queue)
+        group = progress_group_id(self._source.name)
         done = await GroupOffsets(self._cluster).fetch_offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
         async with Producer(self._cluster) as producer:
-            for where, (start, _, end) in (await fetch_offset_ranges(self._cluster, self._letters_topic)).items():
+            for where, (start, _, end) in (await fetch_offset_ranges(self._cluster, self._source.topic)).items():
                 offset = done.get(where, -1)
                 async for letters in self._read_dead_letters(where, offset if start <= offset <= end else start, end):
                     while letters:
@@ -162,22 +163,25 @@ class Redrive:
                         if lock is None:
                             continue
                         # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
-                        for letter in refused:
-                            if error := (await self._resend_dead_letters([letter], producer)).get(letter):
+                        # The redrive's header must not keep a job out that has just fitted before.
+                        for letter, first in refused.items():
+                            marks = not isinstance(first, MessageTooLargeError)
+                            if error := (await self._resend_dead_letters([letter], producer, marks)).get(letter):
                                 await lock.commit(where, letter.at)
                                 raise _stuck_letter_error(error, group, where, letter.at) from error
                         await lock.commit(where, some[-1].at + 1)
         return Redriven(dict(self._sent), self._empty)
 
     async def _read_dead_letters(self, where: TopicPartition, start: int, end: int) -> AsyncIterator[list[Letter]]:
-        """The queue's letters between these offsets, some at a time."""
-        scan = Scan(self._cluster, where, (await self._cluster.topic(where.topic)).topic_id, committed=False)
+        """The source's letters between these offsets, some at a time."""
+        scan = Scan(self._cluster, where, (await self._cluster.topic(where.topic)).topic_id, committed=True)
         letters: list[Letter] = []
         size = 0
         try:
             async for header, batch, shown in scan.iter_batches(start, end):
                 records = [record for record in self._unpack(batch, header) if record.offset >= start] if shown else []
-                letters += filter(None, (parse_dead_letter(record, self._queue) for record in records))
+                found = filter(None, (parse_dead_letter(record, self._source) for record in records))
+                letters += (letter for letter in found if letter.offset >= 0)  # a timer's letter has no record
                 size += header.size
                 if len(letters) >= self._together or size >= FETCH_BYTES:
                     yield letters
@@ -188,13 +192,13 @@ class Redrive:
         yield letters
 
     async def _resend_dead_letters(
-        self, letters: Sequence[Letter], producer: Producer | None
+        self, letters: Sequence[Letter], producer: Producer | None, marks: bool = True
     ) -> dict[Letter, LogeionError]:
         """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted."""
         # A letter's headers are not trusted to choose just any topic.
-        if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._topics)):
+        if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._source.reads)):
             raise ClientError(
-                f"dead letters name the topic {min(strange)!r}, which queue {self._queue!r} does not read",
+                f"dead letters name the topic {min(strange)!r}, which {self._source.owner} does not read",
                 "name the topic that shall get the letters (--to TOPIC)",
             )
         originals = await self._fetch_original_jobs(letters)
@@ -208,9 +212,10 @@ class Redrive:
             self._sent[topic] += 1
             if producer is not None:
                 partitions = await producer.prepare(topic, auto_create=False)
-                partition = letter.place.partition if not self._to and letter.place.partition < partitions else None
+                home = letter.origin.home_partition if topic == letter.place.topic else None
+                partition = home if home is not None and home < partitions else None
                 headers = [header for header in job.headers if header[0] != REDRIVE_HEADER]
-                headers.append((REDRIVE_HEADER, self._queue.encode()))
+                headers += [(REDRIVE_HEADER, self._source.name.encode())] * marks
                 parts = [job.key, job.value, *(part for header in headers for part in header)]
                 await producer.room(sum(len(part or b"") + RECORD_OVERHEAD for part in parts))
                 deliveries[letter] = producer.send_nowait(
@@ -226,10 +231,10 @@ class Redrive:
         return refused
 
     async def _fetch_original_jobs(self, letters: Sequence[Letter]) -> dict[tuple[TopicPartition, int], Record]:
-        """The jobs of the letters without headers of their own, as far as their topics still have them."""
+        """The jobs of the letters that may lack parts, as far as their topics still have them."""
         wanted: dict[TopicPartition, set[int]] = {}
         for letter in letters:
-            if not letter.job.headers and letter.place.topic in self._topics:
+            if letter.may_lack_parts and letter.place.topic in self._source.reads:
                 wanted.setdefault(letter.place, set()).add(letter.offset)
         found = {}
         reader = Consumer(self._cluster)

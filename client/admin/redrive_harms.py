@@ -17,9 +17,10 @@ from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from .admin import Admin
 from .groups import LIST_GROUPS, GroupListing
+from .letter_sources import LetterSource, fetch_topics_of_group
 from .places import Place, resolve_target_offsets
 from .queue_setup import OFFSETS_KEPT, fetch_broker_retentions
-from .queues import DEAD_LETTER_TOPIC, SHARE
+from .queues import SHARE
 from .redrive import progress_group_id
 
 # Idle groups cause only a warning, so no more than these are read.
@@ -30,18 +31,18 @@ _HIDDEN = "groups that this user may not describe"
 
 
 async def find_redrive_side_effects(
-    cluster: Cluster, name: str, topics: Iterable[str], warn: Callable[[str], object] = lambda text: None
+    cluster: Cluster, source: LetterSource, topics: Iterable[str], warn: Callable[[str], object] = lambda text: None
 ) -> list[str]:
-    """What else a second copy of a job of queue ``name`` would do in these topics. Raises LogeionError.
+    """What else a second copy of a record of this source would do in these topics. Raises LogeionError.
 
     ``warn`` gets what is no reason to refuse: idle readers, and readers that could not be looked for.
     """
-    admin, targets = Admin(cluster), sorted(topics)
+    admin, targets, name, noun = Admin(cluster), sorted(topics), source.name, source.noun
     if not targets:
         return []
     groups = [listed for listed in await admin.groups() if listed.group != name and not is_receipt_group(listed.group)]
     if (idle_count := sum(group.idle for group in groups)) > IDLE_MAX:
-        warn(f"{idle_count} idle groups were not checked, and may get the jobs a second time")
+        warn(f"{idle_count} idle groups were not checked, and may get the {noun}s a second time")
         groups = [group for group in groups if not group.idle]
     read: dict[GroupListing, set[str] | None] = {}
 
@@ -56,25 +57,24 @@ async def find_redrive_side_effects(
         hidden = [rows[topic] for rows in by_broker if topic in rows]
         active = [group.group for group in readers if not group.idle][:10]
         if active := active + [_HIDDEN] * any(row.active for row in hidden):
-            harms.append(f"other groups of topic {topic!r} would get the jobs a second time ({', '.join(active)})")
+            harms.append(f"other groups of topic {topic!r} would get the {noun}s a second time ({', '.join(active)})")
         idle = [group.group for group in readers if group.idle][:10]
         if idle := idle + [_HIDDEN] * any(row.idle for row in hidden):
-            warn(f"idle groups of topic {topic!r} may get the jobs a second time ({', '.join(idle)})")
+            warn(f"idle groups of topic {topic!r} may get the {noun}s a second time ({', '.join(idle)})")
         if len(hidden) < len(by_broker) and (None in read.values() or not await _can_list_all_groups(admin)):
-            warn(f"a broker cannot tell whether {_HIDDEN} read topic {topic!r}; they would get the jobs a second time")
+            warn(
+                f"a broker cannot tell whether {_HIDDEN} read topic {topic!r}; they would get the {noun}s a second time"
+            )
         settings = {setting.name: setting.value or "" for setting in await admin.topic_configs(topic)}
         if "compact" in settings.get("cleanup.policy", ""):
-            harms.append(f"topic {topic!r} is compacted, so an old job would replace the newest record of its key")
+            harms.append(f"topic {topic!r} is compacted, so an old {noun} would replace the newest record of its key")
     return harms
 
 
-async def warn_of_expired_position(cluster: Cluster, name: str, warn: Callable[[str], object]) -> None:
-    """Warns of letters of queue ``name`` that a redrive may have sent before its offsets expired. Does not raise."""
-    admin, group = Admin(cluster), progress_group_id(name)
+async def warn_of_expired_position(cluster: Cluster, source: LetterSource, warn: Callable[[str], object]) -> None:
+    """Warns of letters that a redrive may have sent before its offsets expired. Does not raise."""
+    topic, group = source.topic, progress_group_id(source.name)
     try:
-        topic = {row.name: row.value for row in await admin.queue_configs(name)}.get(DEAD_LETTER_TOPIC)
-        if not topic:
-            return
         partitions = {TopicPartition(topic, row.index) for row in (await cluster.topic(topic)).partitions}
         if not (unmarked := partitions.difference(await GroupOffsets(cluster).fetch_offsets(group))):
             return
@@ -97,9 +97,7 @@ async def _topics_read_by_group(admin: Admin, group: GroupListing) -> set[str] |
     try:
         if group.kind.lower() == SHARE:
             return {where.topic for where in await admin.queue_backlog(group.group)}
-        members = (await admin.group(group.group)).members
-        assigned = (where for member in members for where in member.partitions)
-        return {where.topic for where in (*await admin.group_offsets(group.group), *assigned)}
+        return await fetch_topics_of_group(admin, group.group)
     except errors.GroupIdNotFoundError:
         return set()
     except errors.GroupAuthorizationFailedError:

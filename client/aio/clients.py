@@ -14,7 +14,8 @@ from ..errors import ClosedError
 from ..net.cluster import Cluster, build_standalone_cluster
 from ..producer.producer import Producer as CoreProducer
 from ..producer.transaction_offsets import GroupIdentity, Offsets
-from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, validate_settings
+from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, reject_settings_dict, validate_settings
+from ..stop_signals import flush_after_sigterm
 from ..topics import Topic
 from .subscriber import Subscriber, to_topic_objects, transaction_source_for
 
@@ -104,6 +105,7 @@ class Producer(CoreProducer):
                 raise
         if not self._sender.started:
             await super().__aenter__()
+            flush_after_sigterm(self)
 
     async def _start_on_first_use(self) -> None:
         if not self._sender.started:
@@ -227,6 +229,7 @@ class Consumer(Subscriber[K, V], Collectable):
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None:
         """A consumer with its own connection; ``Client.consume`` shares the client's. Raises ConfigError."""
+        reject_settings_dict("Consumer(topic, config={…})", *topics)
         taken = validate_settings(StandaloneConsumerSettings, settings, config)
         cluster = build_standalone_cluster(taken)
         taken.pop("request_timeout_ms", None)

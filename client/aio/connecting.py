@@ -20,6 +20,7 @@ from ..settings import (
     FetchSettings,
     ProducerSettings,
     QueueSettings,
+    reject_settings_dict,
     to_cluster_arguments,
     validate_settings,
 )
@@ -162,6 +163,8 @@ def build_cluster(
     bootstrap: str | Sequence[str] | None, config: Mapping[str, Any] | None, settings: Mapping[str, Any]
 ) -> Cluster:
     """A cluster from a client's arguments, not connected yet. Raises ConfigError."""
+    if isinstance(bootstrap, list):  # the check of arguments has made a list of a dict's keys
+        reject_settings_dict("connect(config={…})", dict.fromkeys(bootstrap))
     taken = validate_settings(ClientSettings, settings, config)
     if bootstrap is not None:
         if "bootstrap_servers" in taken:

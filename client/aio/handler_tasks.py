@@ -8,11 +8,15 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from ..consumer.dispatcher import OnEnd, enter_handler
+from .. import clock
+from ..consumer.dispatcher import OnEnd, enter_handler, log
 from ..consumer.life import CANCELLED_S
 from ..consumer.mailboxes import Entry
-from ..queues.django_connections import AsyncConnections
+from ..queues.django_connections import AsyncDjangoScope
 from ..queues.handlers import check_handler_result
+
+# A plain function that takes this long blocks the loop. A warning follows once such calls have taken ``WARN_S`` in all.
+BLOCKS_S, WARN_S = 0.005, 1.0
 
 
 class HandlerTasks:
@@ -27,8 +31,10 @@ class HandlerTasks:
         self._tasks: dict[Entry, asyncio.Task[None]] = {}
         self._entries: dict[asyncio.Task[None], Entry] = {}
         self._cancelled: set[Entry] = set()
-        self._connections = AsyncConnections()
-        self._failure: Exception | None = None
+        self._is_async = inspect.iscoroutinefunction(handler)
+        self._blocked_s = 0.0
+        self._turn = asyncio.Lock()
+        self._django = AsyncDjangoScope()
 
     def start(self, entry: Entry) -> None:
         task = self._tasks[entry] = self._loop.create_task(self._handle(entry), context=self._context.copy())
@@ -38,9 +44,10 @@ class HandlerTasks:
     async def _handle(self, entry: Entry) -> None:
         span = enter_handler(self._group, entry)
         try:
-            result = self._handler(entry.record)
-            if inspect.isawaitable(result):
-                result = await result
+            with self._django:
+                result = self._handler(entry.record) if self._is_async else await self._call_plain(entry)
+                if inspect.isawaitable(result):
+                    result = await result
             if result is not None:
                 check_handler_result(result, "consumer")
         except BaseException as error:
@@ -49,6 +56,30 @@ class HandlerTasks:
             raise
         if span is not None:
             span.end()
+
+    async def _call_plain(self, entry: Entry) -> object:
+        """Calls that block take turns with the loop. Else each step of a commit would wait for all tasks' calls."""
+        if not self._blocked_s:
+            return self._call_timed(entry)
+        async with self._turn:
+            await asyncio.sleep(0)
+            return self._call_timed(entry)
+
+    def _call_timed(self, entry: Entry) -> object:
+        began, result = clock.now(), None
+        try:
+            result = self._handler(entry.record)
+            return result
+        finally:
+            if (call_s := clock.now() - began) >= BLOCKS_S and not inspect.isawaitable(result):
+                if self._blocked_s < WARN_S <= self._blocked_s + call_s:
+                    log.warning(
+                        "the handler of run() is a plain function, and its last call has blocked the event loop for "
+                        "%.0f ms. So only one record runs at a time. Make it `async def`, and pass blocking calls to "
+                        "asyncio.to_thread. Or use logeion.connect(), whose run() has threads",
+                        call_s * 1000,
+                    )
+                self._blocked_s += call_s
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         entry = self._entries.pop(task)
@@ -59,9 +90,6 @@ class HandlerTasks:
             error = cancellation
         if error is None and entry in self._cancelled:
             error = asyncio.CancelledError()  # it has caught the cancellation, maybe in the middle of its work
-        if isinstance(error, Exception):
-            self._failure = error
-        self._connections.close_broken(None)
         self.on_end(entry, error)
 
     def cancel(self, entry: Entry) -> None:
@@ -69,5 +97,4 @@ class HandlerTasks:
             self._cancelled.add(entry)
 
     async def close(self) -> None:
-        failure, self._failure = self._failure, None
-        await self._connections.close_broken_at_end(failure)
+        await self._django.close()

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Generic, TypeVar
+from weakref import WeakSet
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.errors import LogeionError
@@ -15,20 +16,21 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, telemetry
 from ..arguments import with_argument_checks
 from ..consumer.closing import Closing
+from ..dead_letters import LetterWriter
 from ..errors import ClosedError, LockLostError
 from ..forks import warn_close_after_fork
 from ..net.cluster import Cluster
-from ..producer.producer import Producer
-from ..queues.django_connections import AsyncConnections
+from ..queues.django_connections import AsyncDjangoScope
 from ..queues.ending import Ending
-from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt
+from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt, log_failed_jobs
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
 from ..queues.reasons import acknowledgement_reason
 from ..queues.worker import Worker
 from ..registry.readers import Readers, SchemaNeededError
-from ..topics import DecodeError, Topic, dead_letter_headers
+from ..stop_signals import stop_task_on_sigterm
+from ..topics import DecodeError, Topic
 from .clients import OpenClients
 from .subscriber import to_topic_objects
 
@@ -66,7 +68,7 @@ class Queue(Generic[K, V]):
         self._reads = {name: self._readers.decoder_for_topic(topic) for name, topic in self._topics.items()}
         # The jobs whose schemas are being fetched keep their locks: Apache Kafka counts each release as an attempt.
         self._waiting: deque[Lock] = deque()
-        self._dead_letters: Producer | None = None
+        self._letters = LetterWriter(cluster, self._group)
         self._closing = Closing("queue")
         self._warned = False
         # A burst saves changes of threads, which asyncio does not have. ``Ending`` must see each job.
@@ -98,26 +100,36 @@ class Queue(Generic[K, V]):
 
         A job is accepted when the handler returns. If the handler raises, or the record cannot be decoded, the error is
         logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
+
+        In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
+        seconds for the running jobs, and ends the program with the exit code 143.
         """
         check_handler(handler, may_await=True)
         crashes.register_reader(self._group, asyncio.current_task())
         self._start()
-        connections = AsyncConnections()
+        django = AsyncDjangoScope()
 
         async def handle_job(job: Job[K, V]) -> None:
-            with guard_job_attempt(self._group, job, connections.close_broken):
+            with guard_job_attempt(self._group, job, django, failures):
                 result = handler(job)
                 check_handler_result(await result if inspect.isawaitable(result) else result)
 
+        running: WeakSet[asyncio.Task[None]] = WeakSet()
+
+        def cancel_jobs() -> None:
+            for task in running:
+                task.cancel()
+
         try:
-            async with asyncio.TaskGroup() as tasks:
-                while (job := await self.next_readable()) is not None:
-                    tasks.create_task(handle_job(job))
+            with log_failed_jobs(self._group) as failures:
+                async with stop_task_on_sigterm(self.stop, cancel_jobs), asyncio.TaskGroup() as tasks:
+                    while (job := await self.next_readable()) is not None:
+                        running.add(tasks.create_task(handle_job(job)))
         except ExceptionGroup as group:
             first = group.exceptions[0]
             raise first from first.__cause__
         finally:
-            connections.cancel_check()
+            await django.close()
 
     async def next_readable(self) -> Job[K, V] | None:
         """Internal: like ``poll(None)``, but the errors of single jobs are only logged."""
@@ -235,12 +247,7 @@ class Queue(Generic[K, V]):
             if topic.policy == "raise":
                 raise
             if topic.policy == "dead-letter":
-                if self._dead_letters is None:
-                    self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
-                # With the job's own timestamp, retention could delete the letter at once.
-                await self._dead_letters.send(
-                    topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error)
-                )
+                await self._letters.write(topic.dead_letters, error.where, raw, error)
                 self._worker.end_job(lock, ACK_ACCEPT)
             else:
                 self._worker.end_job(lock, ACK_REJECT, acknowledgement_reason(error))
@@ -268,7 +275,6 @@ class Queue(Generic[K, V]):
         while self._waiting:
             self._worker.release_undelivered_job(self._waiting.pop())
         await self._worker.close()
-        if self._dead_letters is not None:
-            await self._dead_letters.close(flush=False)
+        await self._letters.close()
         if self._open_clients is not None:
             self._open_clients.discard(self)

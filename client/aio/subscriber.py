@@ -35,19 +35,21 @@ from ..consumer.life import Event, Life, State
 from ..consumer.member import LAST_COMMIT_S, Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
 from ..consumer.tasks import cancel_and_wait, start_unlogged_task
+from ..dead_letters import LetterWriter
 from ..errors import ArgumentError, ClosedError
 from ..forks import warn_close_after_fork
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..net.retries import retry_advice
 from ..positions import Position, TopicPartition
-from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
 from ..queues.handlers import check_handler
 from ..registry.readers import Readers
 from ..settings import ConsumerSettings, FetchSettings, validate_settings
-from ..topics import DecodeError, Record, Topic, TopicName, dead_letter_headers, raw_topic
+from ..stop_signals import stop_task_on_sigterm
+from ..topics import DecodeError, Record, Topic, TopicName, raw_topic
 from .handler_tasks import HandlerTasks
+from .safety import parse_safety
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -112,7 +114,7 @@ class Subscriber(Generic[K, V]):
         self._readers = Readers(cluster)
         self._group: str | None = taken.get("group_id")
         self._until_end = taken.get("until") == "end"
-        if self._until_end:
+        if self._until_end or taken.get("safe"):
             taken.setdefault("auto_offset_reset", "earliest")
         self._reset = taken.get("auto_offset_reset", "latest")
         self._at_end = False
@@ -120,7 +122,8 @@ class Subscriber(Generic[K, V]):
         fetch = {name: value for name, value in taken.items() if name in FetchSettings.__annotations__}
         self._consumer = Consumer(cluster, **fetch)
         self._consumer.endless = True
-        self._dead_letters: Producer | None = None
+        self._letters = LetterWriter(cluster, self._group)
+        self._safety = parse_safety(taken, self._topics, self._letters)
         self._started = self._placed = False
         self._steps: dict[str, asyncio.Task[Any]] = {}
         self.closing: Closing = Closing("consumer")
@@ -246,7 +249,10 @@ class Subscriber(Generic[K, V]):
                 if handout.fill_batch(gathered, most):
                     continue
                 now = clock.now()
-                if gathered.count:
+                if gathered.count and now >= self._life.session_until:  # other members may have these partitions
+                    handout.put_back_records(gathered)
+                    gathered, until, had = Gathered(), None, 0
+                elif gathered.count:
                     until = now + max_wait if until is None else until
                     if gathered.is_stopped or not self._life.rules.hands_out or self._consumer.finished:
                         break
@@ -273,22 +279,30 @@ class Subscriber(Generic[K, V]):
         A key's records in one partition run one after the other. Records without a key have no order. A record is
         finished when its handler returns. No commit passes an unfinished record, so a crash repeats those behind it.
 
-        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Unlike in ``Queue.run``,
+        With the consumer's setting ``safe=True``, a record whose handler raises is retried, and its key waits. It
+        becomes a dead letter if it fails ``max_attempts`` times while other records succeed. It does so at once if the
+        handler raises RejectError, or if it cannot be decoded. In an outage the retries go on until they succeed.
+
+        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without ``safe=True``,
         a handler's error ends the call, and is raised. So is each error that a loop would raise. A handler that takes
         longer than ``max_poll_interval_ms`` is cancelled, and the call raises DeadlineError. A cancellation cancels the
         handlers, and waits for them. The next ``run`` or loop begins at each partition's oldest unfinished record.
 
         Meanwhile a seek, a transaction with this consumer, and another loop raise ConfigError. Only ``on_assigned`` may
         seek, in its new partitions. ``commit`` commits the finished records. A paused partition begins no handler.
+
+        In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
+        seconds for the running handlers, and ends the program with the exit code 143.
         """
         check_handler(handler, may_await=True, owner="consumer")
         self._spans.end_span()
         crashes.register_reader(self._group, asyncio.current_task())
-        if (error := await self.run_handlers(HandlerTasks(handler, self._group or ""), concurrency)) is not None:
-            raise error
+        async with stop_task_on_sigterm(self.stop, self._abandon_handlers):
+            if (error := await self._run_handlers(HandlerTasks(handler, self._group or ""), concurrency)) is not None:
+                raise error
 
-    async def run_handlers(self, handlers: Handlers, concurrency: int) -> BaseException | None:
-        """Internal: ``run``, but it returns a handler's error. That may be one that would end the client's loop."""
+    async def _run_handlers(self, handlers: Handlers, concurrency: int) -> BaseException | None:
+        """``run``, but it returns a handler's error. That may be one that would end the client's loop."""
         concurrency = coerce_argument("run(): concurrency", concurrency, int)
         if concurrency < 1:
             raise ConfigError(f"concurrency={concurrency}: at least 1 handler must run")
@@ -296,7 +310,7 @@ class Subscriber(Generic[K, V]):
         self._cluster.check_here()
         if self.closing.begun:
             return None
-        self.refuse_during_run("another run()")
+        self._refuse_during_run("another run()")
         if self.closing.has_waiting_reads:
             raise ConfigError("run() is not possible while another loop reads from the consumer: end that loop first")
         for entry in self._overdue:
@@ -306,6 +320,7 @@ class Subscriber(Generic[K, V]):
             group=self._group or "",
             concurrency=concurrency,
             limit_s=self.handler_limit_s,
+            safety=self._safety,
         )
         self._overdue = dispatcher.overdue
         if self._is_stop_wanted:
@@ -315,9 +330,9 @@ class Subscriber(Generic[K, V]):
                 error = await dispatcher.run()
         finally:
             self._dispatcher = None
-        if self.member is not None and self.member.auto_commit and not self.closing.begun:
+        if self.member is not None and not self.closing.begun:
             try:
-                await self.member.commit_finished_records(LAST_COMMIT_S)
+                await self.member.commit_automatically(LAST_COMMIT_S)
             except LogeionError as failure:
                 log.info("a commit of group %r failed and will be repeated: %s", self._group, failure)
         if error is None:
@@ -332,7 +347,7 @@ class Subscriber(Generic[K, V]):
     def stop(self) -> None:
         """Makes ``run`` return. Another thread, a signal handler or a handler may call ``stop``, also before ``run``.
 
-        For up to 5 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
+        For up to 12 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
         repeated later. It then waits for the running handlers, and commits unless ``enable_auto_commit`` is off.
         Loops over the consumer do not end: use ``close`` for them.
         """
@@ -340,19 +355,24 @@ class Subscriber(Generic[K, V]):
         if (dispatcher := self._dispatcher) is not None:
             dispatcher.stop()
 
+    def _abandon_handlers(self) -> None:
+        """Ends ``run``, and gives up the running handlers. Call it on the consumer's loop."""
+        if self._dispatcher is not None:
+            self._dispatcher.abandon_handlers()
+
     @property
-    def is_running(self) -> bool:
-        """Internal: whether ``run`` is under way."""
+    def _is_running(self) -> bool:
+        """Whether ``run`` is under way."""
         return self._dispatcher is not None
 
-    def refuse_during_run(self, what: str) -> None:
-        """Internal: raises ConfigError during ``run``."""
+    def _refuse_during_run(self, what: str) -> None:
+        """Raises ConfigError during ``run``."""
         if self._dispatcher is not None:
             raise refused_during_run(what)
 
     def _check_seek(self, partitions: Iterable[TopicPartition]) -> None:
         if not (self.in_callback and self._consumer.held.issuperset(partitions)):
-            self.refuse_during_run("a seek")
+            self._refuse_during_run("a seek")
 
     # The steps of iterating. They run on the thread of the program's own loop.
 
@@ -483,6 +503,10 @@ class Subscriber(Generic[K, V]):
         """Whether the last read has found that a consumer with ``until="end"`` has no more records."""
         return self._at_end
 
+    def watch_fetches(self, on_fetched: Callable[[TopicPartition, memoryview], None]) -> None:
+        """Internal: sets ``Consumer.on_fetched``."""
+        self._consumer.on_fetched = on_fetched
+
     async def _fetch_records_or_schema(self, *, idle: bool) -> None:
         if (lacking := self._handout.lacking) is not None:
             self._handout.lacking = None
@@ -512,20 +536,22 @@ class Subscriber(Generic[K, V]):
 
     def _lag_samples(self) -> telemetry.Samples:
         waiting = self._handout.buffered_counts()
+        unfinished = {} if (dispatcher := self._dispatcher) is None else dispatcher.unfinished_counts()
         lags: dict[telemetry.Labels, float] = {}
         for at in self._consumer.positions:
             if at.high_watermark >= 0 and not at.gone:
                 labels = (self._group or "", at.tp.topic, str(at.tp.partition))
                 lags[labels] = max(at.high_watermark - at.next_record, 0) + waiting.get(at, 0)
+                lags[labels] += unfinished.get(at.tp, 0)
         return lags
 
     async def _send_to_dead_letter_topic(self, position: Position, error: DecodeError) -> tuple[Position, DecodeError]:
-        topic = self._topics[error.where.topic]
-        if self._dead_letters is None:
-            self._dead_letters = await Producer(self._cluster, linger_ms=0).__aenter__()
-        raw = error.raw
-        # With the record's own timestamp, retention might delete the letter at once.
-        await self._dead_letters.send(topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error))
+        topic = self._topics[error.where.topic].dead_letters
+        if not topic and self._safety is not None:
+            topic = self._safety.topic
+            log.error("%s. The record becomes a dead letter in topic %r", error.message, topic)
+        await self._letters.write(topic, error.where, error.raw, error)
+        telemetry.DEAD_LETTERS.add(1, self._group or "", error.where.topic)
         return position, error
 
     @with_argument_checks
@@ -536,7 +562,7 @@ class Subscriber(Generic[K, V]):
 
         ``epochs`` are the leader epochs of the records before those offsets, where known.
         """
-        self.refuse_during_run("assign()")
+        self._refuse_during_run("assign()")
         self._started = self._placed = self._handout.tracks = True
         self._life.on_event(Event.START, clock.now())
         self._life.on_event(Event.SETTLE, clock.now())
@@ -642,7 +668,8 @@ class Subscriber(Generic[K, V]):
     async def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
-        In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records.
+        In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records. A
+        handler's own record follows within ``auto_commit_interval_ms`` of its end, also without automatic commits.
         Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
         """
         self.closing.raise_if_closed()
@@ -759,7 +786,7 @@ class Subscriber(Generic[K, V]):
         A loop that reads from the consumer, or waits for a record, ends. A cancellation is raised only after all that
         is done. In a forked child process ``close`` does nothing: the consumer belongs to the parent.
 
-        During ``run`` it first does what ``stop`` does, and cancels the handlers that still run after 5 seconds.
+        During ``run`` it first does what ``stop`` does, but for only 5 seconds. It then cancels the running handlers.
         """
         if self._cluster.elsewhere:
             warn_close_after_fork()
@@ -793,8 +820,7 @@ class Subscriber(Generic[K, V]):
 
     async def _disconnect(self) -> None:
         await self._consumer.close()
-        if self._dead_letters is not None:
-            await self._dead_letters.close()
+        await self._letters.close()
         self._dispatch_event(Event.END)
 
 
@@ -823,7 +849,7 @@ def transaction_source_for(consumer: Subscriber[Any, Any], owner: object = None)
     """
     if not hasattr(consumer, "member"):
         raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
-    consumer.refuse_during_run("a transaction with this consumer")
+    consumer._refuse_during_run("a transaction with this consumer")
     if consumer.member is None:
         raise ConfigError("a transaction commits offsets for a group: create the consumer with group=…")
     if consumer.member.auto_commit:

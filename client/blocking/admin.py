@@ -86,7 +86,8 @@ class Admin:
         """Creates a topic and returns once all of its partitions have leaders.
 
         -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
-        Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is.
+        Raises TopicAlreadyExistsError, unless ``exist_ok``: an existing topic then stays as it is. If it lacks the
+        partitions, replicas or settings that are given here, a warning is logged.
         """
         self._run(
             self._core.create_topic(
@@ -149,27 +150,42 @@ class Admin:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
 
-    def dead_letters(self, name: str, *, limit: int = 100) -> list[DeadLetter]:
-        """The queue's newest dead letters, the newest first, with why each job died. Raises ConfigError.
+    def dead_letters(self, name: str, *, limit: int = 100, source: TopicName | None = None) -> list[DeadLetter]:
+        """The newest dead letters of a queue, a group or a processor, the newest first. Raises ConfigError.
 
-        In a topic that several queues share, the call looks past 10,000 dead letters of other queues.
+        ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
+        of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
         """
-        return self._run(self._core.dead_letters(name, limit=limit))
+        return self._run(self._core.dead_letters(name, limit=limit, source=source))
+
+    def redrive(
+        self,
+        name: str,
+        *,
+        source: TopicName | None = None,
+        to: TopicName | None = None,
+        limit: int | None = None,
+        dry_run: bool = False,
+    ) -> Redriven:
+        """Sends the new dead letters of a queue, a group or a processor back, or ``to`` another topic.
+
+        Every other group of these topics gets the records a second time. Unlike the command, this call does not check
+        for other groups or for a compacted topic. ``dry_run`` only counts the letters. ``source`` is the letters'
+        topic, as for ``dead_letters``. Raises ConfigError.
+
+        Each record goes to the end of its key's partition, with the current time and the header
+        ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
+
+        A name has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
+        ``group.min.session.timeout.ms`` is above that. If the topic refuses a record, the redrive stops there, and the
+        error says how to skip it. After such a stop or an interruption, up to 500 records may be sent twice.
+        """
+        return self._run(self._core.redrive(name, source=source, to=to, limit=limit, dry_run=dry_run))
 
     def redrive_queue(
         self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
     ) -> Redriven:
-        """Sends the queue's new dead letters back to their topics, or ``to`` another topic. Raises ConfigError.
-
-        Every other group of these topics gets the jobs a second time. ``dry_run`` only counts the letters.
-
-        Unlike the command, this call does not check for other groups or for a compacted topic. Each job goes to its old
-        partition, with the header ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
-
-        A queue has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
-        ``group.min.session.timeout.ms`` is above that. If the topic refuses a job, the redrive stops there, and the
-        error says how to skip it. After such a stop or an interruption, up to 500 jobs may be sent twice.
-        """
+        """The same as ``redrive``."""
         return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
 
     def queues(self) -> list[GroupListing]:

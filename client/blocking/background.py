@@ -6,6 +6,7 @@ import asyncio
 import atexit
 import contextlib
 import contextvars
+import functools
 import logging
 import os
 import queue
@@ -32,8 +33,10 @@ from .waiting import wait_interruptibly
 T = TypeVar("T")
 log: logging.Logger = logging.getLogger("logeion.client")
 
-# How long the interpreter's exit waits for unacknowledged records.
+# How long the interpreter's exit waits for each producer's unacknowledged records.
 EXIT_S = 10.0
+# In a child of Celery the producers share that time. Each gets this much after others have used it up.
+EXIT_LEAST_S = 1.0
 # How long it then waits for the handlers of the log.
 EXIT_LOG_S = 2.0
 
@@ -56,7 +59,7 @@ class Closable(Protocol):
 class Flushable(Protocol):
     """A producer, whose records must be sent before a child of Celery exits."""
 
-    def flush_at_exit(self, timeout_s: float) -> None: ...
+    def _flush_at_exit(self, timeout_s: float) -> None: ...
 
 
 class _Job(Generic[T]):
@@ -145,13 +148,14 @@ class Background:
         # At the interpreter's exit no thread can be started, so the thread that waits for the loop runs these jobs.
         self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
         self._last_thread = 0
+        self._is_stopped = False
         register_for_fork(self)
 
     def start(self) -> None:
         """Starts the thread. Work that was given to the loop before waits until then."""
         self.thread.start()
         if skips_exit_handlers():
-            threading.Thread(target=self._shut_down_after_thread, args=(threading.main_thread(),), daemon=True).start()
+            threading.Thread(target=self._shut_down_after_last_thread, name="logeion-exit", daemon=True).start()
 
     @property
     def is_in_forked_child(self) -> bool:
@@ -162,6 +166,8 @@ class Background:
         """Raises ClosedError in a forked child, and CallbackWaitError on the loop's own thread."""
         if self.is_in_forked_child:
             raise used_after_fork_error()
+        if self._is_stopped:
+            raise ClosedError("the client was closed, because its process ends", "use it in a thread that is no daemon")
         if threading.current_thread() is self.thread:
             raise CallbackWaitError(
                 "a callback of the client cannot wait for the client",
@@ -196,15 +202,27 @@ class Background:
         jobs.put(job)
         return await asyncio.wrap_future(job.done)
 
-    def _shut_down_after_thread(self, last: threading.Thread) -> None:
-        """Waits for the end of thread ``last``, then closes all clients and stops the loop.
+    def _shut_down_after_last_thread(self) -> None:
+        """Waits for the threads that Python's exit would wait for, then closes all clients and stops the loop.
 
         Only if ``skips_exit_handlers``: Python calls no exit handlers there, and this loop's thread would keep it
         alive.
         """
-        last.join()
-        _close_clients_at_exit()
-        self.loop.call_soon_threadsafe(self.loop.stop)
+        threading.main_thread().join()
+        while others := [
+            thread
+            for thread in threading.enumerate()
+            if not thread.daemon and thread is not threading.main_thread() and thread.is_alive()
+        ]:
+            others[0].join()
+        try:
+            _close_clients_at_exit()
+        finally:
+            self._is_stopped = True
+            self.loop.call_soon_threadsafe(self.loop.stop)
+            self.thread.join(EXIT_S)
+            if not self.loop.is_running():
+                self.loop.close()  # ends the idle threads of its executor
 
     def _run_event_loop(self) -> None:
         if greenlets.is_gevent_patched():
@@ -337,12 +355,21 @@ def unregister_client(client: Closable) -> None:
 def _register_worker_exit_hook() -> None:
     """Registers exit handlers with ``multiprocessing`` and Celery, whose forked workers do not call Python's own."""
     process, util = sys.modules.get("multiprocessing.process"), sys.modules.get("multiprocessing.util")
-    if process is not None and util is not None and process.parent_process() is not None:
-        util.Finalize(None, _close_clients_at_exit, exitpriority=0)
+    if process is not None and util is not None:
+        finalize = functools.partial(util.Finalize, None, _close_clients_at_exit, exitpriority=0)
+        if process.parent_process() is not None:
+            finalize()
+        else:  # a child of the fork server imports the program first, and then drops all finalizers
+            util.register_after_fork(_current, lambda loop: loop.is_in_forked_child or finalize())
     if (signal := getattr(sys.modules.get("celery.signals"), "worker_process_shutdown", None)) is not None:
         # A child inherits its parent's receivers. Ours moves behind them, because they may send records.
         signal.disconnect(_flush_producers_at_exit)
         signal.connect(_flush_producers_at_exit)
+
+
+def _time_left_s(until: float) -> float:
+    """A producer whose cluster answers must not lose its records because another one's does not."""
+    return max(until - clock.now(), min(EXIT_LEAST_S, EXIT_S))
 
 
 def _flush_producers_at_exit(**_: object) -> None:
@@ -352,12 +379,17 @@ def _flush_producers_at_exit(**_: object) -> None:
     until = clock.now() + EXIT_S
     for client in reversed(list(_open.values())):
         if isinstance(client, Flushable):
-            client.flush_at_exit(max(until - clock.now(), 0.0))
+            client._flush_at_exit(_time_left_s(until))
     _current.logs.wait_until_handled(EXIT_LOG_S)
 
 
 @atexit.register
 def _close_clients_at_exit() -> None:
+    """The one closer of a process's clients. Each producer gets ``EXIT_S``, however long the others took.
+
+    The ending thread calls it, through ``atexit`` or as a finalizer of ``multiprocessing``. Only where neither runs
+    does a thread of ours. Two threads must not call it: each would take the other's jobs, or stop its loop.
+    """
     if _current is None or _current.is_in_forked_child:
         return
     _current.on_interpreter_exit()

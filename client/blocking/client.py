@@ -45,8 +45,8 @@ class Client:
     working. Errors, records, topics and batches can be sent to another process; a batch arrives as a list.
 
     The interpreter's exit flushes the producers, and so does the end of a child of ``multiprocessing`` or Celery. If no
-    broker answers, the exit waits at most 10 seconds, less after Ctrl-C, and logs how many records are not
-    acknowledged.
+    broker answers, the exit waits at most 10 seconds for each producer, less after Ctrl-C. It logs how many records
+    are not acknowledged.
 
     Under a frozen clock (freezegun, time-machine), timeouts use the real clock, and records carry the frozen time.
     """

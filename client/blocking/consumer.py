@@ -13,7 +13,7 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, check_callbacks, to_topic_objects
 from ..arguments import coerce_argument, with_argument_checks
-from ..consumer.dispatcher import DRAIN_S
+from ..consumer.dispatcher import SHORT_DRAIN_S
 from ..consumer.forgotten import Collectable, Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
@@ -22,7 +22,8 @@ from ..consumer.tasks import await_shielded, start_unlogged_task
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..queues.handlers import check_handler
-from ..settings import StandaloneConsumerSettings, validate_settings
+from ..settings import StandaloneConsumerSettings, reject_settings_dict, validate_settings
+from ..stop_signals import stop_on_sigterm
 from ..topics import Record, Topic
 from .background import Background, log, register_open_client, start_own_cluster, unregister_client
 from .handler_threads import HandlerThreads
@@ -132,6 +133,7 @@ class Consumer(Generic[K, V], Collectable):
 
         Raises ConfigError, ConnectError.
         """
+        reject_settings_dict("Consumer(topic, config={…})", *topics)
         taken = validate_settings(StandaloneConsumerSettings, settings, config)
         loop, cluster = start_own_cluster(taken)
         taken.pop("request_timeout_ms", None)
@@ -264,7 +266,11 @@ class Consumer(Generic[K, V], Collectable):
         A key's records in one partition run one after the other. Records without a key have no order. A record is
         finished when its handler returns. No commit passes an unfinished record, so a crash repeats those behind it.
 
-        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Unlike in ``Queue.run``,
+        With the consumer's setting ``safe=True``, a record whose handler raises is retried, and its key waits. It
+        becomes a dead letter if it fails ``max_attempts`` times while other records succeed. It does so at once if the
+        handler raises RejectError, or if it cannot be decoded. In an outage the retries go on until they succeed.
+
+        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without ``safe=True``,
         a handler's error ends the call, and is raised. So is each error that a loop would raise. The call first waits
         for the running handlers, also after KeyboardInterrupt. The next ``run`` or loop begins at each partition's
         oldest unfinished record.
@@ -275,6 +281,9 @@ class Consumer(Generic[K, V], Collectable):
         Meanwhile a seek, a transaction with this consumer, and another loop raise ConfigError. Only ``on_assigned`` may
         seek, in its new partitions. Handlers may call ``commit``, which commits the finished records, and ``pause``.
         A paused partition begins no handler.
+
+        In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
+        seconds for the running handlers, and raises ``SystemExit(143)``.
         """
         check_handler(handler, may_await=False, owner="consumer")
         self._core.usable()
@@ -284,21 +293,32 @@ class Consumer(Generic[K, V], Collectable):
 
         async def run_handlers() -> BaseException | None:
             running.extend(filter(None, [asyncio.current_task()]))
-            return await self._core.run_handlers(threads, concurrency)
+            return await self._core._run_handlers(threads, concurrency)
 
+        with stop_on_sigterm(self.stop, self._abandon_handlers):
+            try:
+                error = self._background.run_and_wait(run_handlers())
+            finally:
+                if running and not running[0].done():  # an interrupt has cancelled it, and it waits for the threads
+                    self._wait_for_interrupted_run(running[0])
+                threads.join()
+            if error is not None:
+                raise error
+
+    def _wait_for_interrupted_run(self, run: asyncio.Task[Any]) -> None:
         try:
-            error = self._background.run_and_wait(run_handlers())
-        finally:
-            if running and not running[0].done():  # an interrupt has cancelled it, and it waits for the threads
-                self._background.run_and_wait(asyncio.wait(running))
-            threads.join()
-        if error is not None:
-            raise error
+            self._background.run_and_wait(asyncio.wait([run]))
+        except (KeyboardInterrupt, SystemExit):
+            self._abandon_handlers()  # else ``close`` would wait for them once more
+            raise
+
+    def _abandon_handlers(self) -> None:
+        self._background.loop.call_soon_threadsafe(self._core._abandon_handlers)
 
     def stop(self) -> None:
         """Makes ``run`` return. Another thread, a signal handler or a handler may call ``stop``, also before ``run``.
 
-        For up to 5 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
+        For up to 12 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
         repeated later. It then waits for the running handlers, and commits unless ``enable_auto_commit`` is off.
         Loops over the consumer do not end: use ``close`` for them.
         """
@@ -369,7 +389,8 @@ class Consumer(Generic[K, V], Collectable):
     def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
-        In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records.
+        In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records. A
+        handler's own record follows within ``auto_commit_interval_ms`` of its end, also without automatic commits.
         Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
         """
         self._background.run_and_wait(self._core.commit())
@@ -421,9 +442,10 @@ class Consumer(Generic[K, V], Collectable):
         The commit is also made during a rebalance; a warning is logged if it fails. ``on_revoked`` may take up to
         ``max_poll_interval_ms``. A second ``close`` does nothing.
 
-        During ``run`` it first does what ``stop`` does, so it also waits for the running handlers.
+        During ``run`` it first does what ``stop`` does, but begins records for only 5 seconds. It also waits for the
+        running handlers.
         """
-        handlers_s = DRAIN_S + self._core.handler_limit_s if self._core.is_running else 0.0
+        handlers_s = SHORT_DRAIN_S + self._core.handler_limit_s if self._core._is_running else 0.0
         self._close(CLOSE_S + self._callbacks_s + handlers_s)
 
     def _close(self, limit_s: float) -> None:

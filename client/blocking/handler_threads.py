@@ -13,7 +13,7 @@ from typing import Any
 from .. import clock
 from ..consumer.dispatcher import OnEnd, enter_handler
 from ..consumer.mailboxes import Entry
-from ..queues.django_connections import close_all_connections, close_broken_connections
+from ..queues.django_connections import DjangoScope, close_all_connections
 from ..queues.handlers import check_handler_result
 
 # How long the end of ``run`` waits for idle threads to close their connections.
@@ -33,6 +33,7 @@ class HandlerThreads:
         self.cancel_s: float = 0.0
         self._handler, self._group, self._loop = handler, group, loop
         self._context = contextvars.copy_context()
+        self._django = DjangoScope(has_own_context=True)
         self._threads: list[threading.Thread] = []
         self._busy = 0
         self._work: queue.SimpleQueue[Entry | None] = queue.SimpleQueue()
@@ -63,13 +64,14 @@ class HandlerThreads:
         span, failure = None, None
         try:
             span = enter_handler(self._group, entry)
-            if (result := self._handler(entry.record)) is not None:
+            with self._django:
+                result = self._handler(entry.record)
+            if result is not None:
                 check_handler_result(result, "consumer")
         except BaseException as error:
             failure = error
         if span is not None:
             span.end(failure)
-        close_broken_connections(failure if isinstance(failure, Exception) else None)
         return failure
 
     def _report(self) -> None:

@@ -382,7 +382,7 @@ class Producer:
                 self.background.run_and_wait(self._core.prepare(topic))
                 name, data, key_data = self._core.encoded(topic, value, key)
         headers = validate_headers(headers) if headers else ()
-        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms, name)
         future, span = SendFuture(self, None, stamp), None
         if telemetry.tracer is not None:  # here, because only the caller's thread knows its current span
             span, headers = telemetry.tracer.send(name, headers)
@@ -566,8 +566,8 @@ class Producer:
         except (LogeionError, CancelledError) as error:
             log.warning("a producer could not be closed at exit: %s", error)
 
-    def flush_at_exit(self, timeout_s: float) -> None:
-        """Internal: sends what it can before the process ends without a close, and logs what it could not send."""
+    def _flush_at_exit(self, timeout_s: float) -> None:
+        """Sends what it can before the process ends without a close, and logs what it could not send."""
         with contextlib.suppress(TimeoutError, LogeionError):
             self._wait_for_acks(timeout_s)
         if left := self._unacknowledged_count():
@@ -676,7 +676,7 @@ class Producer:
             self._given += 1
             freed += size
             if stage and places_many:
-                moved, moved_bytes = self._core.place_many(stage)
+                moved, moved_bytes = self._core._place_many(stage)
                 self._given += moved
                 freed += moved_bytes
         self._attach_callbacks()

@@ -9,9 +9,10 @@ from .. import crashes
 from ..aio.queue import Queue as Core
 from ..arguments import with_argument_checks
 from ..net.cluster import Cluster
-from ..queues.django_connections import close_broken_connections
-from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt
+from ..queues.django_connections import DjangoScope
+from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt, log_failed_jobs
 from ..queues.jobs import Job
+from ..stop_signals import stop_on_sigterm
 from .background import Background, log, register_open_client, unregister_client
 from .consumer import CLOSE_S
 
@@ -80,15 +81,21 @@ class Queue(Generic[K, V]):
 
         A job is accepted when the handler returns. If the handler raises, or the record cannot be decoded, the error is
         logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
+
+        In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
+        seconds for the running job, and raises ``SystemExit(143)``.
         """
         check_handler(handler, may_await=False)
         crashes.register_reader(self._group)
         self.__enter__()
-        while (
-            job := self._take_job_in_burst() or self._background.run_and_wait(self._core.next_readable())
-        ) is not None:
-            with guard_job_attempt(self._group, job, close_broken_connections):
-                check_handler_result(handler(job))
+        django = DjangoScope(has_own_context=False)
+        django.release_connections()
+        with stop_on_sigterm(self.stop), log_failed_jobs(self._group) as failures:
+            while (
+                job := self._take_job_in_burst() or self._background.run_and_wait(self._core.next_readable())
+            ) is not None:
+                with guard_job_attempt(self._group, job, django, failures):
+                    check_handler_result(handler(job))
 
     @with_argument_checks
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:

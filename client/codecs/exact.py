@@ -12,6 +12,7 @@ from logeion.wire.errors import ConfigError
 from .difference import NOT_FINITE, find_difference
 from .hints import field_type_hints, format_type, union_members
 from .plain import Encode, Writer, build_fast_path_encoder
+from .scalars import PlainCopy
 
 _BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length")
 
@@ -57,8 +58,20 @@ def build_round_trip_encoder(kind: Any, coding: Coding, *, converts: bool) -> En
             return data
         raise TypeError(reason)
 
+    def encode_with_plain_scalars(value: Any) -> bytes:
+        try:
+            return encode_and_verify(value)
+        except (TypeError, ValueError) as error:
+            refusal, plain = error, PlainCopy(value)
+        if plain.value is not value:
+            try:
+                return encode_and_verify(plain.value)
+            except TypeError as error:
+                refusal = error
+        raise TypeError(reason) if (reason := plain.explain_refusal(name, refusal)) else refusal
+
     return (
-        build_fast_path_encoder(encode_and_verify, write, kind, writer, converts=converts)
+        build_fast_path_encoder(encode_with_plain_scalars, write, kind, writer, converts=converts)
         if writer
         else encode_and_verify
     )

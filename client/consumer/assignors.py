@@ -6,6 +6,7 @@ The embedded formats are Kafka's ConsumerProtocolSubscription (versions 0 to 3) 
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -15,6 +16,11 @@ from ..positions import TopicPartition
 
 Assignment = dict[str, list[TopicPartition]]
 COUNT_MAX = 1_000_000
+# The user data of incremental members, which keep partitions through a join under the protocol "range". Other clients
+# ignore it: docs/design/groups.md#incremental-rebalances-under-range.
+INCREMENTAL = b"logeion:incremental"  # in a subscription. A leader of librdkafka copies it into the assignment
+ALL_INCREMENTAL = b"logeion:all-incremental"  # in an assignment
+WITHHELD = b"logeion:withheld"  # in an assignment: not all are, but no other member got what this one still has
 
 
 class Subscription(NamedTuple):
@@ -24,12 +30,14 @@ class Subscription(NamedTuple):
     owned: tuple[TopicPartition, ...] = ()
     generation: int = -1
     instance_id: str | None = None
+    is_incremental: bool = False
 
 
 def encode_subscription(subscription: Subscription) -> bytes:
     """The subscription as bytes, in version 3 of the format."""
     topics = sorted(subscription.topics)
-    pieces = [struct.pack(">hi", 3, len(topics)), *(_encode_string(name) for name in topics), struct.pack(">i", -1)]
+    pieces = [struct.pack(">hi", 3, len(topics)), *(_encode_string(name) for name in topics)]
+    pieces.append(_encode_bytes(INCREMENTAL if subscription.is_incremental else None))
     pieces += [_encode_partitions(subscription.owned), struct.pack(">ih", subscription.generation, -1)]
     return b"".join(pieces)
 
@@ -39,15 +47,15 @@ def decode_subscription(data: bytes, instance_id: str | None = None) -> Subscrip
     reader = _Reader(data)
     version = reader.read_int16()
     topics = tuple(reader.read_string() for _ in range(reader.read_array_length()))
-    reader.skip_bytes()
+    is_incremental = reader.read_bytes() == INCREMENTAL
     owned = tuple(reader.read_partitions()) if version >= 1 else ()
     generation = reader.read_int32() if version >= 2 else -1
-    return Subscription(topics, owned, generation, instance_id)
+    return Subscription(topics, owned, generation, instance_id, is_incremental)
 
 
-def encode_assignment(partitions: Iterable[TopicPartition]) -> bytes:
+def encode_assignment(partitions: Iterable[TopicPartition], user_data: bytes | None = None) -> bytes:
     """The assignment as bytes, in version 0 of the format, which every client reads."""
-    return struct.pack(">h", 0) + _encode_partitions(partitions) + struct.pack(">i", -1)
+    return struct.pack(">h", 0) + _encode_partitions(partitions) + _encode_bytes(user_data)
 
 
 def decode_assignment(data: bytes) -> list[TopicPartition]:
@@ -57,6 +65,16 @@ def decode_assignment(data: bytes) -> list[TopicPartition]:
     reader = _Reader(data)
     reader.read_int16()
     return sorted(reader.read_partitions())
+
+
+def decode_assignment_user_data(data: bytes) -> bytes:
+    """What the leader has added to this assignment. Raises WireError."""
+    if not data:
+        return b""
+    reader = _Reader(data)
+    reader.read_int16()
+    reader.read_partitions()
+    return reader.read_bytes()
 
 
 def range_assign(members: Mapping[str, Subscription], counts: Mapping[str, int]) -> Assignment:
@@ -128,6 +146,22 @@ def cooperative_assign(members: Mapping[str, Subscription], counts: Mapping[str,
 ASSIGNORS = {"range": range_assign, "cooperative-sticky": cooperative_assign}
 
 
+def encode_assignments(
+    protocol: str, members: Mapping[str, Subscription], counts: Mapping[str, int]
+) -> dict[str, bytes]:
+    """Each member's assignment. A partition that an incremental member still has goes to nobody else."""
+    are_all = all(member.is_incremental for member in members.values())
+    given = (sticky_assign if are_all else ASSIGNORS[protocol])(members, counts)
+    holders = Counter(tp for member in members.values() if member.is_incremental for tp in set(member.owned))
+    encoded = {}
+    for name, member in members.items():
+        own = set(member.owned if member.is_incremental else ())
+        free = [tp for tp in given[name] if holders[tp] == (tp in own)]
+        note = ALL_INCREMENTAL if are_all else WITHHELD if member.is_incremental else None
+        encoded[name] = encode_assignment(free, note)
+    return encoded
+
+
 def _sorted_member_ids(members: Mapping[str, Subscription]) -> Sequence[str]:
     """The members in order: static ones first, by instance id, so that a member's restart changes nothing."""
     return sorted(members, key=lambda name: (members[name].instance_id is None, members[name].instance_id or name))
@@ -136,6 +170,10 @@ def _sorted_member_ids(members: Mapping[str, Subscription]) -> Sequence[str]:
 def _encode_string(text: str) -> bytes:
     data = text.encode()
     return struct.pack(">h", len(data)) + data
+
+
+def _encode_bytes(data: bytes | None) -> bytes:
+    return struct.pack(">i", -1) if data is None else struct.pack(">i", len(data)) + data
 
 
 def _encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
@@ -186,11 +224,12 @@ class _Reader:
         except UnicodeDecodeError:
             raise WireError("a group member's topic name is not text") from None
 
-    def skip_bytes(self) -> None:
+    def read_bytes(self) -> bytes:
         size = self.read_int32()
         if size > len(self._data) - self._at:
             raise WireError("a group member's subscription or assignment ends too early")
-        self._at += max(size, 0)
+        start, self._at = self._at, self._at + max(size, 0)
+        return bytes(self._data[start : self._at])
 
     def read_partitions(self) -> list[TopicPartition]:
         found = []

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from typing import Any, cast
 
 from logeion.wire.apis import (
@@ -11,7 +13,13 @@ from logeion.wire.apis import (
     JoinGroupResponse,
     SyncGroupResponse,
 )
-from logeion.wire.errors import KafkaError, TopicAuthorizationFailedError, for_code
+from logeion.wire.errors import (
+    KafkaError,
+    LogeionError,
+    RebalanceInProgressError,
+    TopicAuthorizationFailedError,
+    for_code,
+)
 
 from .. import clock
 from ..net.cluster import Cluster
@@ -39,23 +47,49 @@ class ClassicMember(Member):
         super().__init__(cluster, membership, consumer, heartbeat_s=heartbeat_s, **options)
         self._counts: dict[str, int] = {}
         self._news = False
-        self._may_inherit = membership.cooperative and membership.instance_id is not None
+        self._is_second_join_due = False  # the last assignment has taken partitions that this member had claimed
+        self._may_inherit = membership.instance_id is not None
 
     async def _run_membership_round(self) -> None:
         member = self._membership
         if not member.has_joined:  # after an error that left the membership intact there is no need to join
             await self._revoke_partitions(member.partitions_to_revoke())
             self.on_event(Event.JOIN)
-            await await_shielded(self._begin_join())
+            await self._join_while_reading()
             self._news = True
         surplus = self._partitions_no_longer_owned()
+        if surplus and member.has_leader_ignored_owners:
+            member.request_rejoin()
+            return self._mark_expelled("the group's new leader has given them away without waiting for their handlers")
         await self._revoke_partitions(surplus)
         await self._start_new_partitions()
         self.life.controls.on_assignment_complete(self._consumer.assignment)
         # Joining again tells the group which partitions were released.
-        if (surplus and member.cooperative) or (self._may_inherit and await self._has_unowned_partitions()):
+        if self._is_second_join_due or (self._may_inherit and await self._has_unowned_partitions()):
             member.request_rejoin()
         await self._heartbeat_until_rejoin()
+
+    async def _join_while_reading(self) -> None:
+        """The answer to a join may take minutes. Heartbeats meanwhile tell whether kept partitions may be read."""
+        joining = self._begin_join()
+        is_reading = self.has_partitions and not self._is_fenced
+        beating = asyncio.create_task(self._confirm_session_during_join()) if is_reading else None
+        try:
+            with self._background_commits():
+                await await_shielded(joining)
+        finally:
+            if beating is not None:
+                beating.cancel()
+
+    async def _confirm_session_during_join(self) -> None:
+        while True:
+            await clock.sleep(max(self._beat_at - clock.now(), 0.01))
+            began, request = clock.now(), self._membership.build_heartbeat_request()
+            self._beat_at = began + self._heartbeat_s
+            with contextlib.suppress(LogeionError):  # the answer to the join says what an error means
+                answer = await self._call_coordinator(HEARTBEAT, request, purpose=self._commit_purpose)
+                if cast(HeartbeatResponse, answer).error_code in (0, RebalanceInProgressError.code):
+                    self._on_session_renewed(began)
 
     async def _has_unowned_partitions(self) -> bool:
         """Whether partitions lack an owner. Raises KafkaError.
@@ -63,14 +97,16 @@ class ClassicMember(Member):
         A member that releases partitions starts a second rebalance. If it ends before that, a static successor takes
         its place without any rebalance, and nobody would ever get those partitions.
         """
-        shares = await self._fetch_member_assignments()
+        shares = await self._fetch_member_assignments() if self._membership.may_need_second_round else None
         half = shares is not None and not await self._are_all_partitions_owned(shares)
         self._may_inherit = False
         return half
 
     async def fetch_stable_assignment(self) -> list[TopicPartition] | None:
         shares = await self._fetch_member_assignments()
-        if shares is None or (self._membership.cooperative and not await self._are_all_partitions_owned(shares)):
+        if shares is None or (
+            self._membership.may_need_second_round and not await self._are_all_partitions_owned(shares)
+        ):
             return None
         return shares.get(self._membership.member_id)
 
@@ -114,21 +150,17 @@ class ClassicMember(Member):
             if member.on_join_response(answer):
                 break
         counts = {topic: await self._fetch_partition_count(topic) for topic in sorted(member.topics_to_assign(answer))}
-        self._counts = counts
-        member.on_sync_response(
-            cast(
-                SyncGroupResponse,
-                await self._call_coordinator(SYNC_GROUP, member.build_sync_request(answer, counts), limit_s),
-            )
-        )
-        self._on_session_renewed(clock.now())
+        self._counts, began = counts, clock.now()
+        synced = await self._call_coordinator(SYNC_GROUP, member.build_sync_request(answer, counts), limit_s)
+        self._is_second_join_due = member.on_sync_response(cast(SyncGroupResponse, synced)).again
+        self._on_session_renewed(max(began, self._heard_at))
 
     async def _heartbeat_until_rejoin(self) -> None:
         """Sends heartbeats and commits until the member must join again. Raises the errors of both."""
         member, look_at = self._membership, clock.now() + self._partition_check_interval_s
         while member.has_joined:
             await self._commit_until_heartbeat_due()
-            await self._heartbeat_after_pending()
+            await self.heartbeat_after_pending()
             if member.resubscribed:
                 member.request_rejoin()
             elif member.leader and clock.now() >= look_at:

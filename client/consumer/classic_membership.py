@@ -3,6 +3,8 @@
 The phases are "out" (join next) -> "syncing" -> "stable", and back to "out" when the group rebalances. Under an eager
 protocol the member releases all partitions before it joins again. Under a cooperative one (KIP-429) it keeps them.
 After the sync it releases only the partitions that have moved, and then joins once more.
+
+An incremental member does the same under the eager protocol "range", as long as it can rely on the group's leader.
 """
 
 from __future__ import annotations
@@ -15,11 +17,14 @@ from logeion.wire import apis, errors
 from ..permissions import add_missing_permission
 from ..positions import TopicPartition
 from .assignors import (
+    ALL_INCREMENTAL,
     ASSIGNORS,
+    WITHHELD,
     Subscription,
     decode_assignment,
+    decode_assignment_user_data,
     decode_subscription,
-    encode_assignment,
+    encode_assignments,
     encode_subscription,
 )
 
@@ -44,6 +49,7 @@ class ClassicMembership:
         instance_id: str | None = None,
         session_timeout_ms: int = 45_000,
         rebalance_timeout_ms: int = 300_000,
+        is_incremental: bool = False,
     ) -> None:
         """Raises ConfigError."""
         unknown = [name for name in assignors if name not in ASSIGNORS]
@@ -59,6 +65,9 @@ class ClassicMembership:
         self.rebalance_timeout_ms = rebalance_timeout_ms
         # Cooperative only if every strategy is, as in Java: a group that changes its strategy lists both kinds.
         self.cooperative: bool = all(name == "cooperative-sticky" for name in assignors)
+        self._is_incremental = is_incremental
+        self._leaders_note = b""  # the user data of the last assignment
+        self._is_assigned_by_broker = False  # the group has moved to KIP-848
         self.phase: str = "out"
         self.member_id: str = ""
         self.generation: int = -1
@@ -72,13 +81,32 @@ class ClassicMembership:
         """Whether this is a member of the current generation, which may commit."""
         return self.phase == "stable"
 
+    @property
+    def session_s(self) -> float:
+        """How long the coordinator keeps the member after a heartbeat."""
+        return self.session_timeout_ms / 1000
+
     def subscribe(self, topics: Iterable[str]) -> None:
         """Makes the next join ask for these topics."""
         self.topics, self.resubscribed = tuple(sorted(set(topics))), True
 
     def partitions_to_revoke(self) -> list[TopicPartition]:
         """The partitions to release before joining again."""
-        return [] if self.cooperative else list(self.owned)
+        # The next leader is this member, or most likely one of those that are all incremental.
+        keeps = self.cooperative or (self._is_incremental and (self.leader or self._leaders_note == ALL_INCREMENTAL))
+        return [] if keeps else list(self.owned)
+
+    @property
+    def may_need_second_round(self) -> bool:
+        """Whether the last assignment may have left out partitions that their owners must release first."""
+        if self._is_incremental and self.protocol == "range":
+            return self._leaders_note in (ALL_INCREMENTAL, WITHHELD)
+        return self.cooperative or self._is_incremental
+
+    @property
+    def has_leader_ignored_owners(self) -> bool:
+        """Whether other members may read already what the last assignment has taken from this one."""
+        return self._is_incremental and not self.may_need_second_round and not self._is_assigned_by_broker
 
     def on_partitions_released(self, partitions: Collection[TopicPartition]) -> None:
         """Notes that these partitions were released."""
@@ -98,7 +126,9 @@ class ClassicMembership:
     def build_join_request(self, reason: str = "") -> apis.JoinGroupRequest:
         """The request to join, or to join again."""
         self.phase, self.resubscribed = "out", False
-        data = encode_subscription(Subscription(self.topics, tuple(self.owned), self.generation))
+        own = Subscription(self.topics, tuple(self.owned), self.generation)
+        # The user data of other protocols has a meaning to other clients.
+        data = {name: own._replace(is_incremental=self._is_incremental and name == "range") for name in self.assignors}
         return apis.JoinGroupRequest(
             group_id=self.group,
             session_timeout_ms=self.session_timeout_ms,
@@ -106,7 +136,10 @@ class ClassicMembership:
             member_id=self.member_id,
             group_instance_id=self.instance_id,
             protocol_type="consumer",
-            protocols=[apis.JoinGroupRequestProtocol(name=name, metadata=data) for name in self.assignors],
+            protocols=[
+                apis.JoinGroupRequestProtocol(name=name, metadata=encode_subscription(data[name]))
+                for name in self.assignors
+            ],
             reason=reason or None,
         )
 
@@ -122,6 +155,7 @@ class ClassicMembership:
         self.generation = answer.generation_id
         self.protocol = answer.protocol_name or ""
         self.leader = answer.leader == answer.member_id
+        self._is_assigned_by_broker = not answer.leader
         self.phase = "syncing"
         return True
 
@@ -135,11 +169,8 @@ class ClassicMembership:
         """The request for this member's assignment. The group's leader sends everyone's in it. Raises WireError."""
         given = []
         if self.leader and not answer.skip_assignment:
-            assign = ASSIGNORS[self.protocol]
-            given = [
-                apis.SyncGroupRequestAssignment(member_id=member, assignment=encode_assignment(tps))
-                for member, tps in assign(self._decode_subscriptions(answer), counts).items()
-            ]
+            shares = encode_assignments(self.protocol, self._decode_subscriptions(answer), counts)
+            given = [apis.SyncGroupRequestAssignment(member_id=name, assignment=data) for name, data in shares.items()]
         return apis.SyncGroupRequest(
             group_id=self.group,
             generation_id=self.generation,
@@ -162,12 +193,13 @@ class ClassicMembership:
             refused = errors.for_code(answer.error_code)(f"the assignment in group {self.group!r}")
             raise add_missing_permission(refused, "READ", group=self.group)
         now = decode_assignment(bytes(answer.assignment))
+        self._leaders_note = decode_assignment_user_data(bytes(answer.assignment)) if self._is_incremental else b""
         before = set(self.owned)
         revoked = [tp for tp in self.owned if tp not in set(now)]
         added = [tp for tp in now if tp not in before]
         self.owned = now
         self.phase = "stable"
-        return Change(revoked, added, self.cooperative and bool(revoked))
+        return Change(revoked, added, bool(revoked) and (self.cooperative or self._is_incremental))
 
     def build_heartbeat_request(self) -> apis.HeartbeatRequest:
         """The heartbeat for each interval while stable. Pass an error in its response to ``on_coordinator_error``."""

@@ -1,22 +1,45 @@
-"""Sends a consumer's commits one at a time. Otherwise the retry of one could overwrite a later one."""
+"""A consumer's commits: which offsets they have, their order, and their retries across rebalances."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Generic, TypeVar
+import itertools
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Generic, NamedTuple, Protocol, TypeVar
+
+from logeion.wire import apis
+from logeion.wire.errors import (
+    IllegalGenerationError,
+    OffsetOutOfRangeError,
+    RebalanceInProgressError,
+    StaleMemberEpochError,
+    UnknownTopicOrPartitionError,
+)
+from logeion.wire.fields import ZERO_UUID
 
 from .. import clock
-from ..errors import DeadlineError
-from ..positions import TopicPartition
+from ..errors import DeadlineError, error_from_code
+from ..net.cluster import Cluster
+from ..net.retries import backoff_s
+from ..permissions import add_missing_permission
+from ..positions import Position, TopicPartition, all_topic_ids_known
+from .classic_membership import ClassicMembership
+from .consumer import Consumer
+from .consumer_membership import ConsumerMembership
+from .group_offsets import CommittedOffset
+from .life import Life
 from .tasks import start_unlogged_task
 
 T = TypeVar("T")
 
 
 class Commits(Generic[T]):
-    """Commits in the order of the calls. ``send`` gets the offsets of one commit, and the seconds that are left."""
+    """Sends commits one at a time, in the order of the calls. Otherwise the retry of one could overwrite a later one.
+
+    ``send`` gets the offsets of one commit, and the seconds that are left.
+    """
 
     def __init__(self, group: str, send: Callable[[Mapping[TopicPartition, T], float], Awaitable[None]]) -> None:
         self._group, self._send = group, send
@@ -63,3 +86,206 @@ class Commits(Generic[T]):
             with contextlib.suppress(TimeoutError):
                 async with clock.timeout(timeout_s):
                     await asyncio.wait(self._tasks)
+
+
+class Committer(Protocol):
+    """What commits need of their ``Member``."""
+
+    life: Life
+    is_expelled: bool
+
+    @property
+    def is_joining(self) -> bool: ...
+
+    @property
+    def is_running(self) -> bool: ...
+
+    async def heartbeat_after_pending(self) -> None: ...
+
+    async def send_commit_request(
+        self, request: apis.OffsetCommitRequest, *, by_id: bool
+    ) -> apis.OffsetCommitResponse: ...
+
+    def forget_coordinator(self) -> None: ...
+
+
+class _Wanted(NamedTuple):
+    """An offset to commit, and what held for its partition when the program asked for that."""
+
+    offset: CommittedOffset
+    position: Position | None
+    topic_id: str  # "": not known
+    drops: int
+    losses: int
+    may_be_revoked: bool  # a revocation then leaves it out, and does not fail the commit
+
+
+class MemberCommits:
+    """The commits of one member of a group."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        consumer: Consumer,
+        membership: ClassicMembership | ConsumerMembership,
+        member: Committer,
+    ) -> None:
+        self._cluster, self._consumer, self._membership, self._member = cluster, consumer, membership, member
+        self._queue: Commits[_Wanted] = Commits(membership.group, self._send_commit)
+        self._what = f"a commit of group {membership.group!r}"
+        self._drops: Counter[TopicPartition] = Counter()  # how often each partition was dropped
+
+    def on_partitions_dropped(self, partitions: Iterable[TopicPartition]) -> None:
+        """Keeps the commits that still wait from sending offsets of these partitions."""
+        self._drops.update(partitions)
+
+    async def wait_for_pending(self, timeout_s: float | None = None) -> None:
+        """Waits until the commits so far have succeeded or failed, or until the timeout."""
+        await self._queue.wait_for_pending(timeout_s)
+
+    def uncommitted_offsets(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
+        """The offsets that ``commit_finished_records`` would commit now."""
+        found, known = {}, self._cluster.metadata
+        for position in self._consumer.positions:
+            tp, progress = position.tp, position.progress
+            offset = progress.committable_offset_up_to(ends[tp]) if ends and tp in ends else progress.committable_offset
+            if 0 <= offset != progress.committed and known.topic_still_has_id(tp.topic, position.topic_id):
+                found[position] = offset
+        return found
+
+    def asked_ends(self) -> dict[TopicPartition, int]:
+        """The ``ends`` for the records whose handlers have asked for a commit. Empty if all those are committed."""
+        positions = self._consumer.positions
+        if all(at.progress.asked <= at.progress.settled for at in positions):
+            return {}
+        return {at.tp: at.progress.asked for at in positions}
+
+    def offsets_to_recommit(self) -> dict[TopicPartition, CommittedOffset]:
+        """The commit that changes nothing, for each partition with a valid position."""
+        known = self._cluster.metadata
+        return {
+            at.tp: CommittedOffset(
+                *(at.progress.stored or (at.progress.settled, "", at.epoch_before(at.progress.settled)))
+            )
+            for at in self._consumer.positions
+            if not isinstance(at.error, OffsetOutOfRangeError) and known.topic_still_has_id(at.tp.topic, at.topic_id)
+        }
+
+    async def commit_finished_records(
+        self, deadline_s: float | None = None, ends: Mapping[TopicPartition, int] | None = None
+    ) -> None:
+        """Commits finished records that are not committed yet, but none past ``ends``. Raises KafkaError.
+
+        Only partitions that this member still reads are committed. ``on_revoked`` can still commit, because revoked
+        partitions are dropped after it. A record that is finished after its partition was lost is not committed: that
+        would overwrite the new owner's offset. Nor is a record of a topic that was deleted and created again.
+
+        During ``run``, handlers of other partitions go on through a revocation. Their commits leave the revoked out.
+        """
+        if news := self.uncommitted_offsets(ends):
+            for position, offset in news.items():
+                position.progress.begin_commit(offset)
+            offsets = {at.tp: CommittedOffset(offset, "", at.epoch_before(offset)) for at, offset in news.items()}
+            await self.commit_offsets(offsets, deadline_s, may_be_revoked=self._member.is_running)
+            for position, offset in news.items():
+                position.progress.end_commit(offset)
+
+    def commit_offsets(
+        self,
+        offsets: Mapping[TopicPartition, CommittedOffset],
+        deadline_s: float | None = None,
+        *,
+        merge: bool = False,
+        may_be_revoked: bool = False,
+    ) -> asyncio.Task[None]:
+        """Commits these offsets, whether the records before them are finished or not; see ``Commits.queue_commit``.
+
+        An offset belongs to the topic that is being read at the call. It is dropped if another topic has taken that
+        name, as the old topic's committed offsets are.
+        """
+        news = {}
+        for tp, offset in offsets.items():
+            position = self._consumer.at(tp)
+            topic_id = "" if position is None else position.topic_id
+            news[tp] = _Wanted(offset, position, topic_id, self._drops[tp], self._member.life.losses, may_be_revoked)
+        limit_s = self._cluster.deadline_s if deadline_s is None else deadline_s
+        return self._queue.queue_commit(news, limit_s, merge=merge)
+
+    async def _send_commit(self, news: Mapping[TopicPartition, _Wanted], deadline_s: float) -> None:
+        await self._cluster.retrying(
+            lambda: self._commit_across_rebalances(news), what=self._what, deadline_s=deadline_s
+        )
+        for wanted in news.values():
+            if wanted.position is not None:
+                wanted.position.progress.sought = -1
+
+    async def _commit_across_rebalances(self, news: Mapping[TopicPartition, _Wanted]) -> None:
+        member, membership = self._member, self._membership
+        for tries in itertools.count(1):
+            generation, was_joining, sent = membership.generation, member.is_joining, self._without_revoked(news)
+            try:
+                return await self._try_commit(sent)
+            except StaleMemberEpochError:
+                if membership.generation == generation:
+                    await member.heartbeat_after_pending()
+                if membership.generation == generation and len(self._without_revoked(news)) == len(sent):
+                    raise
+            except (RebalanceInProgressError, IllegalGenerationError):
+                # A cooperative member keeps partitions through a join, and commits them in the next generation.
+                moved = was_joining or member.is_joining or membership.generation != generation
+                if not moved or member.is_expelled or not all(map(self._consumer.at, self._without_revoked(news))):
+                    raise
+            await clock.sleep(backoff_s(tries))
+
+    def _without_revoked(self, news: Mapping[TopicPartition, _Wanted]) -> dict[TopicPartition, _Wanted]:
+        losses = self._member.life.losses
+        return {
+            tp: wanted
+            for tp, wanted in news.items()
+            if not (wanted.may_be_revoked and wanted.losses == losses and wanted.drops != self._drops[tp])
+        }
+
+    async def _try_commit(self, news: Mapping[TopicPartition, _Wanted]) -> None:
+        # Also if a partition has come back: another member may have committed a later offset meanwhile.
+        if self._member.is_expelled or any(self._drops[tp] != wanted.drops for tp, wanted in news.items()):
+            raise IllegalGenerationError(f"{self._what}: a rebalance has taken the partitions from the consumer")
+        topics: dict[tuple[str, str], list[apis.OffsetCommitRequestPartition]] = {}  # by name and id
+        for tp, wanted in news.items():
+            entry = apis.OffsetCommitRequestPartition(
+                partition_index=tp.partition,
+                committed_offset=wanted.offset.offset,
+                committed_leader_epoch=wanted.offset.leader_epoch,
+                committed_metadata=wanted.offset.metadata,
+            )
+            topics.setdefault((tp.topic, wanted.topic_id), []).append(entry)
+        # Decided for each attempt: the topic may be gone by now.
+        known = self._cluster.metadata
+        doubtful = [(name, its_id) for name, its_id in topics if its_id and not known.topic_still_has_id(name, its_id)]
+        if valid := {key: rows for key, rows in topics.items() if key not in doubtful}:
+            await self._commit_once(valid)
+        for name, topic_id in doubtful:
+            if (await self._cluster.topic(name)).topic_id == topic_id:
+                raise UnknownTopicOrPartitionError(f"commit of {name}: a broker did not know the topic")
+
+    async def _commit_once(self, topics: Mapping[tuple[str, str], list[apis.OffsetCommitRequestPartition]]) -> None:
+        """Sends one commit, with the current member epoch. ``topics`` are by name and id. Raises KafkaError."""
+        names = {topic_id: name for name, topic_id in topics}
+        request = apis.OffsetCommitRequest(
+            group_id=self._membership.group,
+            generation_id_or_member_epoch=self._membership.generation,
+            member_id=self._membership.member_id,
+            group_instance_id=self._membership.instance_id,
+            topics=[
+                apis.OffsetCommitRequestTopic(name=name, topic_id=topic_id or ZERO_UUID, partitions=rows)
+                for (name, topic_id), rows in topics.items()
+            ],
+        )
+        answer = await self._member.send_commit_request(request, by_id=all_topic_ids_known(names))
+        for topic in answer.topics:
+            for partition in topic.partitions:
+                if partition.error_code:
+                    name = topic.name or names.get(topic.topic_id, topic.topic_id)
+                    error = error_from_code(partition.error_code, f"commit of {name}[{partition.partition_index}]")
+                    if error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE"):
+                        self._member.forget_coordinator()
+                    raise add_missing_permission(error, "READ", topic=name, group=self._membership.group)

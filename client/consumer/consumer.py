@@ -31,6 +31,7 @@ from ..net.cluster import Cluster
 from ..net.retries import retry_advice
 from ..permissions import add_missing_permission, name_permission_on_denial
 from ..positions import Position, Start, TopicPartition, all_topic_ids_known, partitions_by_topic
+from ..time_units import explained_numbers, warn_once_of_time_unit
 from ..topics import Record as PublicRecord
 from ..topics import TopicName, topic_name_of
 from .fetch_session import FetchSession
@@ -93,6 +94,8 @@ class Consumer:
         # records. Its reset or its error waits for those.
         self.blocked: set[TopicPartition] = set()
         self.is_busy: Callable[[Position], bool] | None = None
+        # Sees each partition's bytes of an answer before their records are handed out.
+        self.on_fetched: Callable[[TopicPartition, memoryview], None] | None = None
         self.is_interrupted: bool = False  # the waiting read, or else the next one, returns without records
         self._positions: dict[TopicPartition, Position] = {}
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
@@ -212,8 +215,8 @@ class Consumer:
         self._positions[tp].paused = paused
         self._wake_fetcher_and_readers()
 
-    def interrupt_read(self) -> None:
-        """Internal: ends the wait of ``getchunks``. Call it when ``blocked`` or ``is_busy`` has changed."""
+    def _interrupt_read(self) -> None:
+        """Ends the wait of ``getchunks``. Call it when ``blocked`` or ``is_busy`` has changed."""
         self.is_interrupted = True
         self._wake_fetcher_and_readers()
 
@@ -266,6 +269,8 @@ class Consumer:
     ) -> dict[int, apis.ListOffsetsPartitionResponse]:
         """Like ``offsets``, but with the timestamp and leader epoch of each record found."""
         topic = topic_name_of(topic)
+        if timestamp not in explained_numbers:
+            warn_once_of_time_unit("the time to seek", timestamp, topic)
         left = set(partitions)
         found: dict[int, apis.ListOffsetsPartitionResponse] = {}
 
@@ -636,6 +641,8 @@ class Consumer:
                     except LogeionError as unreadable:
                         self._fail_partitions([position], unreadable)
                         continue
+                    if self.on_fetched is not None:
+                        self.on_fetched(tp, cast(memoryview, entry.records)[:more])
                     position.node = node
                     received += more
                     self._buffered += more

@@ -39,7 +39,7 @@ class ConsumerMember(Member):
             await self._commit_until_heartbeat_due()
 
     async def _join_group(self) -> None:
-        await self._heartbeat_after_pending()
+        await self.heartbeat_after_pending()
         if self._membership.has_unknown_topic_ids(self._topic_names_by_id()):
             await self._cluster.refresh(self._membership.topics)
 
@@ -69,6 +69,9 @@ class ConsumerMember(Member):
         request = self._membership.build_heartbeat_request()
         answer = await self._call_coordinator(CONSUMER_GROUP_HEARTBEAT, request)
         self._membership.on_heartbeat_response(cast(ConsumerGroupHeartbeatResponse, answer))
+
+    def _release_due(self, began: float) -> float:
+        return self._membership.release_due(began)
 
     async def _leave_group(self) -> None:
         request = self._membership.build_leave_request(for_good=self._leaves)

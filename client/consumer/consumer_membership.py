@@ -8,6 +8,7 @@ leaves as a static member, which may come back.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 
 from logeion.wire import apis, errors
@@ -17,6 +18,9 @@ from ..positions import TopicPartition
 from .classic_membership import Change
 
 JOIN, LEAVE, LEAVE_STATIC = 0, -1, -2
+# The broker does not tell its session timeout. Within Kafka's default bounds, it has room for this many heartbeats.
+SESSION_HEARTBEATS = 3
+SESSION_MIN_S = 6.0
 
 
 class ConsumerMembership:
@@ -48,6 +52,8 @@ class ConsumerMembership:
         self._target: dict[str, frozenset[int]] | None = None
         # The owned partitions as last reported to the coordinator; None: report them again.
         self._reported: frozenset[TopicPartition] | None = None
+        self._unreleased: set[TopicPartition] = set()  # the coordinator waits for their release
+        self._release_due = math.inf
         self._resubscribed = False  # the topics have changed since the join
         self._announced = False  # a heartbeat to join was sent, so the coordinator may know this member
 
@@ -55,6 +61,11 @@ class ConsumerMembership:
     def has_joined(self) -> bool:
         """Whether this member has joined, and so may commit."""
         return self.generation > JOIN
+
+    @property
+    def session_s(self) -> float:
+        """How long the member relies on its session after a heartbeat."""
+        return max(SESSION_HEARTBEATS * self.heartbeat_s, SESSION_MIN_S)
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Makes the next heartbeat ask for these topics."""
@@ -110,6 +121,15 @@ class ConsumerMembership:
             if gone - owned:  # they came and went during a callback, and the coordinator waits for their release
                 self._reported = None
             self._target = target
+
+    def release_due(self, sent_at: float) -> float:
+        """From when on the coordinator may remove this member for a late release. Call it after each answer."""
+        target, known = self._target or {}, {*self.owned, *(self._reported or ())}
+        unreleased = {tp for tp in known if tp.partition not in target.get(self._ids[tp.topic], ())}
+        if not unreleased & self._unreleased:
+            self._release_due = sent_at + self.rebalance_timeout_ms / 1000 if unreleased else math.inf
+        self._unreleased = unreleased
+        return self._release_due
 
     def has_unknown_topic_ids(self, names: Mapping[str, str]) -> bool:
         """Whether the target assignment has a topic id that is not in ``names`` (topic id -> name)."""

@@ -129,10 +129,10 @@ class Handout(Generic[K, V]):
         """The chunk to take the next record from; None if no record may be handed out now."""
         if self.is_reserved:
             raise refused_during_run("another loop over the consumer")
-        self._life.asked_at = clock.now()
+        self._life.asked_at = now = clock.now()
         chunks = self._chunks
         # Else the chunks are kept: ``position`` reads them while the consumer is being closed.
-        while chunks and self.dead is None and self._life.rules.hands_out:
+        while chunks and self.dead is None and now < self._life.hands_out_until:
             position, records, _, later = chunk = chunks[0]
             if position.gone or position.paused or not (records or later.count):
                 chunks.popleft()
@@ -196,8 +196,8 @@ class Handout(Generic[K, V]):
                 yield record
                 if end > progress.finished:
                     progress.finished = end
-                life.asked_at = now()
-                if not life.rules.hands_out:
+                life.asked_at = asked_at = now()
+                if asked_at >= life.hands_out_until:
                     return
             else:
                 continue
@@ -208,11 +208,11 @@ class Handout(Generic[K, V]):
     def next_record(self) -> Record[K, V] | None:
         """The next record, or None. Records handed out before count as finished. Raises DecodeError."""
         in_use, life = self._in_use, self._life
-        if len(in_use) == 1 and self._chunks and life.rules.hands_out and self.dead is None:
+        if len(in_use) == 1 and self._chunks and (now := clock.now()) < life.hands_out_until and self.dead is None:
             # The usual case, without calls: the record follows the one that the program has just finished.
             position, records, is_public, _ = self._chunks[0]
             if is_public and records and position in in_use and not (position.gone or position.paused):
-                life.asked_at = clock.now()
+                life.asked_at = now
                 progress = position.progress
                 progress.finished = self.ends[position.tp] = progress.handed
                 following: Record[K, V] = records.popleft()
@@ -268,6 +268,10 @@ class Handout(Generic[K, V]):
             position.progress.mark_skipped(offset)
         records.popleft()
         return True
+
+    def dead_letter_topic_of(self, tp: TopicPartition) -> str:
+        """The topic that ``on_decode_error`` names; else empty."""
+        return self._topics[tp.topic].dead_letters
 
     def skip_dead_lettered_record(self, position: Position, error: DecodeError) -> None:
         """Passes the record whose dead letter was sent."""
@@ -378,7 +382,7 @@ class Handout(Generic[K, V]):
         Returns whether to call it again before the next read.
         """
         self.lacking, blocked = None, self._consumer.blocked
-        while self._chunks and self.dead is None and self._life.rules.hands_out:
+        while self._chunks and self.dead is None and clock.now() < self._life.hands_out_until:
             position, records, _, later = chunk = self._chunks[0]
             if position.gone or position.paused or not (records or later.count):
                 self._chunks.popleft()

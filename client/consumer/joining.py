@@ -29,6 +29,8 @@ def create_member(
     topics: Sequence[str],
     taken: Mapping[str, Any],
     callbacks: tuple[Callback | None, Callback | None, Callback | None],
+    *,
+    is_fenced: bool = False,
 ) -> Member:
     """A member for the protocol in ``group_protocol``; ``taken`` are checked settings. Raises ConfigError."""
     protocol = taken.get("group_protocol", "classic")
@@ -45,6 +47,7 @@ def create_member(
         "reset": taken.get("auto_offset_reset", "latest"),
         "callbacks": callbacks,
         "seat": seat,
+        "is_fenced": is_fenced,
     }
     if protocol == "consumer":
         for name in CLASSIC_ONLY:
@@ -66,5 +69,6 @@ def create_member(
         instance_id=instance_id,
         session_timeout_ms=taken.get("session_timeout_ms", 45_000),
         rebalance_timeout_ms=poll_ms,
+        is_incremental=bool(taken.get("safe")) and "partition_assignment_strategy" not in taken,
     )
     return ClassicMember(cluster, classic, consumer, **options)

@@ -6,10 +6,14 @@ The usual round of a group's member, for every group protocol::
 
 A consumer without a group stays in READING. Every state may end in CLOSING. ``member.py`` and ``Subscriber`` do the
 I/O: they report events to ``Life.on_event``, and read ``Life.rules``.
+
+In any state, the member's session may run out unconfirmed. Records are then held back until the coordinator answers:
+docs/design/groups.md#a-session-that-has-run-out.
 """
 
 from __future__ import annotations
 
+import math
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -112,12 +116,15 @@ class Life:
         self.callback_until: float = now
         self.expelled: bool = False  # from a loss of partitions until the next assignment
         self.losses: int = 0
-        self._cancelled_until = float("inf")
+        self.session_until: float = math.inf  # from then on, the coordinator may have removed the member
+        self.hands_out_until: float = math.inf  # the rules and the session in one number, for the check of each record
+        self._cancelled_until = math.inf
 
     def on_event(self, event: Event, now: float) -> None:
         """Moves to the state that follows this event."""
         before, self.state = self.state, MOVES[self.state].get(event, self.state)
         self.rules = RULES[self.state]
+        self.set_session_end(self.session_until)
         if self.state is before:
             return
         if self.state is State.CANCELLED:
@@ -125,6 +132,15 @@ class Life:
             self.callback_until = min(self.callback_until, self._cancelled_until)
         elif self.waiting:
             self.on_event(Event.ASK, now)
+
+    def set_session_end(self, until: float) -> None:
+        """Notes that the coordinator keeps the member at least until that time."""
+        self.session_until = until
+        self.hands_out_until = until if self.rules.hands_out else -math.inf
+
+    def must_read_wait(self, now: float) -> bool:
+        """Whether a read waits: for the end of a revocation, or for the coordinator to confirm the session."""
+        return self.rules.holds_reads or (self.rules.hands_out and now >= self.session_until)
 
     @property
     def is_closing_or_closed(self) -> bool:

@@ -11,36 +11,32 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
-import itertools
 import logging
+import math
 import weakref
-from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 from logeion.wire import apis
 from logeion.wire.errors import (
     IllegalGenerationError,
     KafkaError,
     LogeionError,
-    OffsetOutOfRangeError,
     RebalanceInProgressError,
-    StaleMemberEpochError,
-    UnknownTopicOrPartitionError,
     UnreleasedInstanceIdError,
     UnstableOffsetCommitError,
 )
-from logeion.wire.fields import ZERO_UUID, Struct
+from logeion.wire.fields import Struct
 
 from .. import clock
-from ..errors import ClientError, error_from_code
+from ..errors import ClientError
 from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
 from ..net.retries import backoff_s, retry_advice
-from ..permissions import add_missing_permission, name_permission_on_denial
-from ..positions import Position, TopicPartition, all_topic_ids_known
+from ..permissions import name_permission_on_denial
+from ..positions import Position, TopicPartition
 from .classic_membership import ClassicMembership
-from .commits import Commits
+from .commits import MemberCommits
 from .consumer import Consumer
 from .consumer_membership import ConsumerMembership
 from .dispatcher import Dispatcher
@@ -71,15 +67,6 @@ class _InterruptedError(Exception):
     """Ends a round whose member was expelled, or has failed, in the middle of a step."""
 
 
-class _Wanted(NamedTuple):
-    """An offset to commit, and what held for its partition when the program asked for that."""
-
-    offset: CommittedOffset
-    position: Position | None
-    topic_id: str  # "": not known
-    drops: int
-
-
 class Member(abc.ABC):
     """A member of a group. One task joins, sends heartbeats, commits, and assigns partitions to a ``Consumer``.
 
@@ -99,7 +86,9 @@ class Member(abc.ABC):
         reset: str,
         callbacks: tuple[Callback | None, Callback | None, Callback | None],
         seat: Seat | None = None,
+        is_fenced: bool = False,
     ) -> None:
+        """``is_fenced``: its work counts only with its commits, so it need not stop when its session runs out."""
         self._cluster = cluster
         self._seat = seat
         self._reporting: asyncio.Task[None] | None = None
@@ -127,6 +116,9 @@ class Member(abc.ABC):
         self._beat_at = 0.0
         self._heard_at = clock.now()  # when the last request that kept the session alive was sent
         self._silence = ""  # why the heartbeats since then have failed
+        self._is_fenced = is_fenced
+        self._session_timer: clock.Timer | None = None
+        self._due = math.inf  # the earliest end of the rebalance timeout, while the coordinator waits for this member
         self._task: asyncio.Task[None] | None = None
         # These go on when their caller is cancelled.
         self._beating: asyncio.Task[None] | None = None
@@ -134,9 +126,8 @@ class Member(abc.ABC):
         self._leaving: asyncio.Task[None] | None = None
         self._callback: asyncio.Task[None] | None = None
         self._revoked: set[TopicPartition] | None = None  # of the last on_revoked, until they are dropped
-        self._expelled = False  # from the expulsion until the partitions are dropped
-        self._drops: Counter[TopicPartition] = Counter()  # how often each partition was dropped
-        self.commits: Commits[_Wanted] = Commits(membership.group, self._send_commit)
+        self.is_expelled: bool = False  # from the expulsion until the partitions are dropped
+        self.commits: MemberCommits = MemberCommits(cluster, consumer, membership, self)
         self._changed = asyncio.Event()
         # Positions in partitions that were revoked or lost. A transaction with their uncommitted records must fail.
         self.given_up: dict[TopicPartition, Position] = {}
@@ -194,6 +185,9 @@ class Member(abc.ABC):
     def on_event(self, event: Event) -> None:
         """Reports this event to ``life``."""
         self.life.on_event(event, clock.now())
+        self._on_life_changed()
+
+    def _on_life_changed(self) -> None:
         self._notify_state_changed()
         if self.dispatcher is not None:
             self.dispatcher.on_state_changed()
@@ -232,12 +226,29 @@ class Member(abc.ABC):
                 self.dispatcher = None
 
     async def _wait_for_handlers(self, partitions: list[TopicPartition] | None = None) -> None:
-        while self.dispatcher is not None and not self.dispatcher.release(partitions):
+        while self.dispatcher is not None and not self.dispatcher.release(partitions, self._due):
             await self.dispatcher.wait_for_change()
 
+    @contextlib.contextmanager
+    def _background_commits(self) -> Iterator[None]:
+        """A block that may wait long for a handler, also of another member. Kept partitions are committed meanwhile."""
+
+        async def commit_regularly() -> None:
+            while self.is_running:
+                await clock.sleep(max(self._commit_at - clock.now(), 0.01))
+                with contextlib.suppress(LogeionError):  # the step after the block meets the same error
+                    await self._commit_when_due()
+
+        task = asyncio.create_task(commit_regularly()) if self.is_running and self.has_partitions else None
+        try:
+            yield
+        finally:
+            if task is not None:
+                task.cancel()
+
     async def wait_until_readable(self) -> None:
-        """Waits until no partitions are being given up. Call it inside ``while_polling``."""
-        while self.life.rules.holds_reads:
+        """Waits while partitions are given up, or the session is in doubt. Call it inside ``while_polling``."""
+        while self.life.must_read_wait(clock.now()):
             await self._wait_for_state_change()
 
     def subscribe(self, topics: Iterable[str]) -> None:
@@ -258,6 +269,11 @@ class Member(abc.ABC):
     def disable_auto_commit(self) -> None:
         """Turns off all automatic commits, including that of ``close``."""
         self._auto_commit = False
+
+    @property
+    def is_running(self) -> bool:
+        """Whether ``run`` is under way."""
+        return self.dispatcher is not None
 
     @property
     def auto_commit(self) -> bool:
@@ -289,29 +305,23 @@ class Member(abc.ABC):
     ) -> None:
         """Commits finished records that are not committed yet, but none past ``ends``. Raises KafkaError.
 
-        Only partitions that this member still reads are committed. ``on_revoked`` can still commit, because revoked
-        partitions are dropped after it. A record that is finished after its partition was lost is not committed: that
-        would overwrite the new owner's offset. Nor is a record of a topic that was deleted and created again.
+        If a handler of ``run`` is the caller, its own record follows in an automatic commit.
         """
-        if news := self.uncommitted_offsets(ends):
-            for position, offset in news.items():
-                position.progress.begin_commit(offset)
-            offsets = {at.tp: CommittedOffset(offset, "", at.epoch_before(offset)) for at, offset in news.items()}
-            await self.commit_offsets(offsets, deadline_s)
-            for position, offset in news.items():
-                position.progress.end_commit(offset)
+        if self.dispatcher is not None and (entry := self.dispatcher.calling_entry) is not None:
+            entry.window.progress.ask_for_commit(entry.offset + 1)
+        await self.commits.commit_finished_records(deadline_s, ends)
 
-    def uncommitted_offsets(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
-        """The offsets that ``commit_finished_records`` would commit now."""
-        found = {}
-        for position in self._consumer.positions:
-            tp, progress = position.tp, position.progress
-            offset = progress.committable_offset_up_to(ends[tp]) if ends and tp in ends else progress.committable_offset
-            if 0 <= offset != progress.committed and self._cluster.metadata.topic_still_has_id(
-                tp.topic, position.topic_id
-            ):
-                found[position] = offset
-        return found
+    def commit_offsets(
+        self, offsets: Mapping[TopicPartition, CommittedOffset], *, merge: bool = False
+    ) -> asyncio.Task[None]:
+        """Commits offsets that the program has chosen; see ``MemberCommits.commit_offsets``."""
+        return self.commits.commit_offsets(offsets, merge=merge)
+
+    async def commit_automatically(self, deadline_s: float | None = None) -> None:
+        """Commits the finished records; without ``auto_commit``, those whose handlers have asked. Raises KafkaError."""
+        ends = None if self._auto_commit else self.commits.asked_ends()
+        if ends is None or ends:
+            await self.commits.commit_finished_records(deadline_s, ends)
 
     @staticmethod
     def on_external_commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
@@ -322,114 +332,19 @@ class Member(abc.ABC):
                     position.progress.stored = offset.offset, offset.metadata, offset.leader_epoch
                     position.progress.sought = -1
 
-    def offsets_to_recommit(self) -> dict[TopicPartition, CommittedOffset]:
-        """The commit that changes nothing, for each partition with a valid position."""
-        known = self._cluster.metadata
-        return {
-            at.tp: CommittedOffset(
-                *(at.progress.stored or (at.progress.settled, "", at.epoch_before(at.progress.settled)))
-            )
-            for at in self._consumer.positions
-            if not isinstance(at.error, OffsetOutOfRangeError) and known.topic_still_has_id(at.tp.topic, at.topic_id)
-        }
-
-    def commit_offsets(
-        self, offsets: Mapping[TopicPartition, CommittedOffset], deadline_s: float | None = None, *, merge: bool = False
-    ) -> asyncio.Task[None]:
-        """Commits these offsets, whether the records before them are finished or not; see ``Commits.queue_commit``.
-
-        An offset belongs to the topic that is being read at the call. It is dropped if another topic has taken that
-        name, as the old topic's committed offsets are.
-        """
-        news = {}
-        for tp, offset in offsets.items():
-            position = self._consumer.at(tp)
-            news[tp] = _Wanted(offset, position, "" if position is None else position.topic_id, self._drops[tp])
-        return self.commits.queue_commit(
-            news, self._cluster.deadline_s if deadline_s is None else deadline_s, merge=merge
-        )
-
-    async def _send_commit(self, news: Mapping[TopicPartition, _Wanted], deadline_s: float) -> None:
-        known = self._cluster.metadata
-        topics: dict[tuple[str, str], list[apis.OffsetCommitRequestPartition]] = {}  # by name and id
-        for tp, wanted in news.items():
-            entry = apis.OffsetCommitRequestPartition(
-                partition_index=tp.partition,
-                committed_offset=wanted.offset.offset,
-                committed_leader_epoch=wanted.offset.leader_epoch,
-                committed_metadata=wanted.offset.metadata,
-            )
-            topics.setdefault((tp.topic, wanted.topic_id), []).append(entry)
-
-        what = f"a commit of group {self._membership.group!r}"
-
-        async def try_commit() -> None:
-            # Also if a partition has come back: another member may have committed a later offset meanwhile.
-            if self._expelled or any(self._drops[tp] != wanted.drops for tp, wanted in news.items()):
-                raise IllegalGenerationError(f"{what}: a rebalance has taken the partitions from the consumer")
-            # Decided for each attempt: the topic may be gone by now.
-            doubtful = [
-                (name, its_id) for name, its_id in topics if its_id and not known.topic_still_has_id(name, its_id)
-            ]
-            if valid := {key: rows for key, rows in topics.items() if key not in doubtful}:
-                await self._commit_once(valid)
-            for name, topic_id in doubtful:
-                if (await self._cluster.topic(name)).topic_id == topic_id:
-                    raise UnknownTopicOrPartitionError(f"commit of {name}: a broker did not know the topic")
-
-        async def commit_across_rebalances() -> None:
-            for tries in itertools.count(1):
-                generation, joining = self._membership.generation, self._is_joining
-                try:
-                    return await try_commit()
-                except StaleMemberEpochError:
-                    if self._membership.generation == generation:
-                        await self._heartbeat_after_pending()
-                    if self._membership.generation == generation:
-                        raise
-                except (RebalanceInProgressError, IllegalGenerationError):
-                    # A cooperative member keeps partitions through a join, and commits them in the next generation.
-                    moved = joining or self._is_joining or self._membership.generation != generation
-                    if not moved or self._expelled or not all(map(self._consumer.at, news)):
-                        raise
-                await clock.sleep(backoff_s(tries))
-
-        await self._cluster.retrying(commit_across_rebalances, what=what, deadline_s=deadline_s)
-        for wanted in news.values():
-            if wanted.position is not None:
-                wanted.position.progress.sought = -1
-
     @property
-    def _is_joining(self) -> bool:
+    def is_joining(self) -> bool:
+        """Whether a join waits for its answer."""
         return self._joining is not None and not self._joining.done()
 
-    async def _commit_once(self, topics: Mapping[tuple[str, str], list[apis.OffsetCommitRequestPartition]]) -> None:
-        """Sends one commit, with the current member epoch. ``topics`` are by name and id. Raises KafkaError."""
-        names = {topic_id: name for name, topic_id in topics}
-        request = apis.OffsetCommitRequest(
-            group_id=self._membership.group,
-            generation_id_or_member_epoch=self._membership.generation,
-            member_id=self._membership.member_id,
-            group_instance_id=self._membership.instance_id,
-            topics=[
-                apis.OffsetCommitRequestTopic(name=name, topic_id=topic_id or ZERO_UUID, partitions=rows)
-                for (name, topic_id), rows in topics.items()
-            ],
-        )
-        answer = await self._call_coordinator(
-            OFFSET_COMMIT, request, by_id=all_topic_ids_known(names), purpose=self._commit_purpose
-        )
-        for topic in cast(apis.OffsetCommitResponse, answer).topics:
-            for partition in topic.partitions:
-                if partition.error_code:
-                    name = topic.name or names.get(topic.topic_id, topic.topic_id)
-                    error = error_from_code(partition.error_code, f"commit of {name}[{partition.partition_index}]")
-                    if self._has_coordinator_moved(error):
-                        self._coordinator = None
-                    raise add_missing_permission(error, "READ", topic=name, group=self._membership.group)
+    async def send_commit_request(self, request: apis.OffsetCommitRequest, *, by_id: bool) -> apis.OffsetCommitResponse:
+        """The coordinator's answer. Raises LogeionError."""
+        answer = await self._call_coordinator(OFFSET_COMMIT, request, by_id=by_id, purpose=self._commit_purpose)
+        return cast(apis.OffsetCommitResponse, answer)
 
-    def _has_coordinator_moved(self, error: KafkaError) -> bool:
-        return error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE")
+    def forget_coordinator(self) -> None:
+        """Makes the next request look the coordinator up again."""
+        self._coordinator = None
 
     # Closing
 
@@ -446,7 +361,7 @@ class Member(abc.ABC):
             with self._background_heartbeats():
                 if self.dispatcher is not None:
                     await self.dispatcher.wait_for_handlers()
-                if self._auto_commit:
+                if self._auto_commit or self.commits.asked_ends():
                     await self._run_close_step(
                         LAST_COMMIT_S, self._commit_on_close(), "its last positions may not be committed"
                     )
@@ -456,6 +371,8 @@ class Member(abc.ABC):
             # If the coordinator cannot be reached, it removes this member when the session times out.
             await self._run_close_step(LEAVE_S, self._leave_group(), "the coordinator may not know that it has left")
             self._task = None
+        if self._session_timer is not None:
+            self._session_timer.cancel()
         self._cluster.release(self._purpose)
         self._cluster.release(self._commit_purpose)
         if self._seat is not None:
@@ -466,13 +383,13 @@ class Member(abc.ABC):
             raise failure
 
     async def _commit_on_close(self) -> None:
-        if self._joining is not None and self._joining.cancelled() and self.uncommitted_offsets():
+        if self._joining is not None and self._joining.cancelled() and self.commits.uncommitted_offsets():
             self._begin_join()  # the end of ``asyncio.run`` has cancelled it, and the group may be a generation further
-        await self.commit_finished_records()
+        await self.commit_automatically()
 
     async def _run_closing_callbacks(self) -> BaseException | None:
         """Ends the callback that runs, and tells the program of the partitions that it still has. Returns the error."""
-        last = "on_lost" if self._expelled else "on_revoked"
+        last = "on_lost" if self.is_expelled else "on_revoked"
         running = None if self.in_callback else self._callback  # a callback may be the caller of ``close``
         if running is not None and not running.done():
             if self.life.callback == "on_assigned":
@@ -599,8 +516,7 @@ class Member(abc.ABC):
             try:
                 # This task also sends the heartbeats. A slow commit is therefore given up until the next time: a long
                 # wait for the coordinator could end the session.
-                if self._auto_commit:
-                    await self.commit_finished_records(max(self._heartbeat_interval_s, 1.0))
+                await self.commit_automatically(max(self._heartbeat_interval_s, 1.0))
             except LogeionError as error:
                 if not retry_advice(error).retry:
                     raise
@@ -624,11 +540,11 @@ class Member(abc.ABC):
         """Seconds between heartbeats: the coordinator's value if it sets one."""
         return self._heartbeat_s
 
-    async def _heartbeat_after_pending(self) -> None:
+    async def heartbeat_after_pending(self) -> None:
         """Sends a heartbeat, after any that is under way. Raises LogeionError."""
         while self._beating is not None and not self._beating.done():
             await asyncio.wait([self._beating])
-        if not self._expelled:
+        if not self.is_expelled:
             task = self._beating = start_unlogged_task(self._send_timed_heartbeat())
             await asyncio.wait([task])
             if not task.cancelled():
@@ -641,8 +557,8 @@ class Member(abc.ABC):
             self._silence = f"it has sent no heartbeat for {began - self._heard_at:.1f} s; {self.session_timeout_hint}"
         try:
             await self._send_heartbeat()
-        except RebalanceInProgressError:
-            self._on_session_renewed(began)
+        except RebalanceInProgressError:  # the rebalance has begun after the last heartbeat without this error
+            self._on_session_renewed(began, due=min(self._due, self._heard_at + self.life.limit_s))
             raise
         except BaseException as error:
             self._on_request_lost()
@@ -651,11 +567,33 @@ class Member(abc.ABC):
             raise
         finally:
             self._beat_at = clock.now() + self._heartbeat_interval_s
-        self._on_session_renewed(began)
+        self._on_session_renewed(began, due=self._release_due(began))
 
-    def _on_session_renewed(self, at: float) -> None:
-        self._heard_at, self._silence, self._tries = at, "", 0
+    def _release_due(self, began: float) -> float:
+        """After an answered heartbeat: until when the coordinator waits for this member to release partitions."""
+        return math.inf
+
+    def _on_session_renewed(self, at: float, *, due: float = math.inf) -> None:
+        """At ``due`` a rebalance may go on without this member, although its heartbeats arrive."""
+        self._heard_at, self._due, self._silence, self._tries = at, due, "", 0
         self._beat_at = clock.now() + self._heartbeat_interval_s
+        if self._is_fenced:
+            return
+        had_run_out, until = clock.now() >= self.life.session_until, at + self._membership.session_s
+        self.life.set_session_end(min(until, due))
+        if self._session_timer is not None:
+            self._session_timer.cancel()
+        self._session_timer = clock.Timer(until, self._warn_of_session_end)
+        if had_run_out:
+            self._on_life_changed()
+
+    def _warn_of_session_end(self) -> None:
+        if self.has_partitions and self.life.rules.hands_out:
+            log.warning(
+                "a member of group %r hands out no records until its coordinator answers: it has had no answer for "
+                "%.0f s, so other members may have its partitions",
+                *(self._membership.group, clock.now() - self._heard_at),
+            )
 
     @contextlib.contextmanager
     def _background_heartbeats(self) -> Iterator[None]:
@@ -670,11 +608,11 @@ class Member(abc.ABC):
     async def _run_heartbeat_loop(self) -> None:
         while self.life.rules.heartbeats:
             await clock.sleep(max(self._beat_at - clock.now(), 0.01))
-            if self._is_joining or self._membership.generation <= 0:
+            if self.is_joining or self._membership.generation <= 0:
                 self._beat_at = clock.now() + self._heartbeat_interval_s
             elif self.life.is_closing_or_closed or not await self._leave_if_overdue():
                 try:
-                    await self._heartbeat_after_pending()
+                    await self.heartbeat_after_pending()
                 except LogeionError as error:
                     if self.life.is_closing_or_closed:
                         self._coordinator = None if retry_advice(error).retry else self._coordinator
@@ -702,10 +640,10 @@ class Member(abc.ABC):
             self._membership.reset_membership()
 
     def _mark_expelled(self, why: str) -> None:
-        if self._consumer.assignment and not self._expelled:
+        if self._consumer.assignment and not self.is_expelled:
             self.life.on_partitions_lost()
             log.warning("a member of group %r lost its partitions: %s", self._membership.group, why)
-        self._expelled = True
+        self.is_expelled = True
         self.on_event(Event.EXPEL)
 
     def _require_state(self, state: State) -> None:
@@ -719,7 +657,8 @@ class Member(abc.ABC):
         if not partitions:
             return
         with self._background_heartbeats():
-            await self._wait_for_handlers(partitions)  # before the event, so the other partitions are read meanwhile
+            with self._background_commits():  # before the event, so the other partitions are read meanwhile
+                await self._wait_for_handlers(partitions)
             self.on_event(Event.REVOKE)
             while self.life.state is State.DRAINING:
                 await self._wait_for_state_change()
@@ -738,8 +677,7 @@ class Member(abc.ABC):
 
     async def _commit_before_revoke(self) -> None:
         try:
-            if self._auto_commit:
-                await self.commit_finished_records(GIVE_UP_S)
+            await self.commit_automatically(GIVE_UP_S)
         except LogeionError as error:
             group = self._membership.group
             log.warning("a member of group %r gives up partitions whose records will be read again: %s", group, error)
@@ -750,7 +688,7 @@ class Member(abc.ABC):
         await cancel_and_wait(self._beating)  # its answer must not count for the next membership
         gone = self._consumer.assignment
         self._unassign_partitions(gone)
-        self._expelled = False
+        self.is_expelled = False
         if gone:
             self._revoked = set()
             await self._run_rebalance_callback("on_lost", gone)
@@ -763,7 +701,7 @@ class Member(abc.ABC):
 
     def _unassign_partitions(self, partitions: list[TopicPartition]) -> None:
         self._membership.on_partitions_released(partitions)
-        self._drops.update(partitions)
+        self.commits.on_partitions_dropped(partitions)
         self._revoked = None
         for tp in partitions:
             position, earlier = self._consumer.at(tp), self.given_up.get(tp)

@@ -23,6 +23,7 @@ from ..blocking.consumer import Consumer
 from ..errors import ArgumentError, ClientError
 from ..positions import TopicPartition
 from ..settings import ConsumerSettings
+from ..stop_signals import stop_on_sigterm
 from ..topics import DecodeError, Record, Topic
 from .applied import Applied
 from .failures import is_conflict, is_temporary
@@ -79,6 +80,9 @@ def run_consumer(
     logged and retried, and raised after a minute without success. After any other error of the handler, the records
     before the failed one are decoded and applied again, and committed. Then the error is raised, with a note that names
     the record. Raises StoredOffsetError, ConfigError.
+
+    In the main thread, SIGTERM sets ``stop`` unless the program has a handler for it. The call then waits up to 20
+    seconds for the open transaction, and raises ``SystemExit(143)``.
     """
     if not topics or not 0 < len(group) <= 255:
         raise ConfigError("run_consumer() needs at least one topic, and a group's name of 1 to 255 characters")
@@ -88,7 +92,8 @@ def run_consumer(
         if settings.get(name, value) != value:
             raise ConfigError(f"run_consumer() sets {name}={value!r} by itself: leave that setting out")
     member = Member(client, topics, group, handler, settings | FIXED)
-    with member.consumer:
+    stop = stop or threading.Event()
+    with member.consumer, stop_on_sigterm(stop.set):
         run_with_reconnects(f"the consumer of group {group!r}", database, member.run_steps, stop)
 
 

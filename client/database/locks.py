@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from .failures import database_error_codes, is_temporary
-from .sql import MYSQL_DELETE, Sql, log
+from .sql import Sql, log
 
 TABLE = "logeion_outbox_locks"
 SHARED = 65_536  # while the table's id is an INTEGER, all keys share the ids below this
@@ -42,12 +42,15 @@ def lock_key(sql: Sql, key_hash: str) -> None:
 
 
 class Sweeper:
-    """Deletes unlocked rows while the table has more than ``KEPT``. A key's next event inserts its row again."""
+    """Deletes unlocked rows while the table has more than ``KEPT``. A key's next event inserts its row again.
+
+    Only in PostgreSQL: in InnoDB, the savers of a deleted row can deadlock.
+    """
 
     def __init__(self, sql: Sql) -> None:
         self._sql = sql
         self._next = SHARED
-        self._is_on = sql.dialect != "sqlite"
+        self._is_on = sql.dialect == "postgresql"
 
     def sweep_next_range(self) -> bool:
         """Sweeps the next range of ids, and waits for no transaction. Returns whether another range follows."""
@@ -69,10 +72,6 @@ class Sweeper:
         end = following[0][0] if following else SHARED + 2**62
         free = f"SELECT id FROM {TABLE} WHERE id >= ? AND id < ? LIMIT {SWEEP_ROWS} FOR UPDATE SKIP LOCKED"
         # One statement, so that a frozen relay holds no lock.
-        if sql.dialect == "mysql":
-            rows = f"({free}) unused STRAIGHT_JOIN {TABLE} FORCE INDEX (PRIMARY) ON {TABLE}.id = unused.id"
-            sql.execute(f"{MYSQL_DELETE} {TABLE} FROM {rows}", first, end)
-        else:
-            sql.execute(f"DELETE FROM {TABLE} WHERE id = ANY(ARRAY({free}))", first, end)
+        sql.execute(f"DELETE FROM {TABLE} WHERE id = ANY(ARRAY({free}))", first, end)
         self._next = end if following else SHARED
         return bool(following)

@@ -19,6 +19,7 @@ from logeion.wire import errors
 from .. import clock, instance
 from ..arguments import with_argument_checks
 from ..blocking.client import Client
+from ..stop_signals import stop_on_sigterm
 from .locks import Sweeper
 from .publisher import POLL_S, Publisher, Trouble, has_ready_events
 from .sql import OUTAGE_S, Sql, run_with_reconnects
@@ -37,11 +38,15 @@ def run_relay(
 
     Runs until ``stop`` is set. With ``until="end"`` it returns once no event is ready. An error of the database or the
     cluster is logged and retried, and raised after a minute without success. Raises ConfigError.
+
+    In the main thread, SIGTERM sets ``stop`` unless the program has a handler for it. The call then waits up to 20
+    seconds for the open transaction, and raises ``SystemExit(143)``.
     """
     if until not in (None, "end"):
         raise errors.ConfigError(f"until={until!r}: must be 'end' or None")
     relay = Relay(client, to_end=until == "end")
-    with contextlib.closing(relay.progress):
+    stop = stop or threading.Event()
+    with stop_on_sigterm(stop.set), contextlib.closing(relay.progress):
         run_with_reconnects("the outbox's relay", database, relay.run_steps, stop)
 
 

@@ -18,6 +18,7 @@ from logeion.wire.errors import ConfigError
 
 from .. import clock
 from ..errors import ArgumentError, ClientError
+from ..queues.django_connections import release_connections
 from .failures import database_error_codes, is_temporary
 
 # The dialect by the name of a driver's package, of Django's vendor, or of SQLAlchemy's dialect.
@@ -63,6 +64,7 @@ class Sql:
             )
         self.dialect: str = known[0]
         self._mark = "?" if self.dialect == "sqlite" else "%s"
+        self._needs_session = False  # a new connection would lack a setting of this one
 
     def execute(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
         """Runs the statement, and returns its rows."""
@@ -168,6 +170,9 @@ class Sql:
     def discard_connection(self) -> None:
         """Makes the next attempt connect again, also if the library keeps connections. The server may have changed."""
 
+    def end_step(self) -> None:
+        """Call this between transactions."""
+
     @contextlib.contextmanager
     def read_committed_isolation(self) -> Iterator[None]:
         """A block that sees no uncommitted rows. PostgreSQL never shows any."""
@@ -180,9 +185,11 @@ class Sql:
             yield
             return
         self.execute(f"{change} {during}")
+        self._needs_session = True
         try:
             yield
         finally:
+            self._needs_session = False
             with contextlib.suppress(Exception):  # the connection is lost, or else may go back to a pool
                 self.execute(f"{change} {after}")
 
@@ -242,6 +249,10 @@ class DjangoSql(Sql):
             for savepoints, hook, *robust in self.connection.run_on_commit
         ]
         return errors
+
+    def end_step(self) -> None:
+        if not self._needs_session:
+            release_connections()
 
     def discard_connection(self) -> None:
         for connection in importlib.import_module("django.db").connections.all():  # a handler may use any alias
@@ -389,6 +400,7 @@ def run_with_reconnects(what: str, database: Any, steps: Steps, stop: threading.
                 began = clock.now()
                 with contextlib.closing(steps(sql)) as running:
                     for has_worked in running:
+                        sql.end_step()
                         if has_worked or clock.now() - began > RECOVERED_S:
                             failing_since = None
                         if stop.is_set():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, get_args
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, get_args
 
 from logeion.wire.errors import ConfigError
 
@@ -18,6 +18,12 @@ from .source import Chunk, Span, fetch_scan_bounds, read_chunks
 from .times import to_epoch_ms
 
 log: logging.Logger = logging.getLogger("logeion.client")
+
+_FRAME_CALLS = {
+    "to_pandas": "pandas.DataFrame.from_arrow(scan), or before pandas 3 pyarrow.table(scan).to_pandas()",
+    "to_polars": "polars.DataFrame(scan)",
+    "to_arrow": "pyarrow.table(scan)",
+}
 Policy = Literal["raise", "skip", "keep"]
 # The maximum number of rows and of cells in one batch. Larger batches were slower.
 BATCH_ROWS, BATCH_CELLS = 4096, 200_000
@@ -109,6 +115,12 @@ class TopicScan:
     def __repr__(self) -> str:
         offsets = sum(span.end - span.start for span in self.spans)
         return f"<scan of {offsets} offsets of {self.topic!r}: {', '.join(self.columns.parts)}>"
+
+    if not TYPE_CHECKING:  # a type checker would accept every name
+
+        def __getattr__(self, name: str) -> Any:
+            advice = f": use {_FRAME_CALLS[name]}" if name in _FRAME_CALLS else ""
+            raise AttributeError(f"'TopicScan' object has no attribute {name!r}{advice}")
 
     def __arrow_c_schema__(self) -> object:
         return self.schema.__arrow_c_schema__()

@@ -7,21 +7,9 @@ from datetime import UTC, datetime, timedelta
 
 from logeion.wire.errors import ConfigError
 
+from ..time_units import EPOCH, explained_numbers, format_time_unit_warning
+
 log: logging.Logger = logging.getLogger("logeion.client")
-
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# The years 1980 and 2200. A time outside is more likely in another unit, or a date without its hyphens.
-_LIKELY_FROM_MS, _LIKELY_UNTIL_MS = 315_532_800_000, 7_258_118_400_000
-
-
-def format_time_unit_warning(number: int) -> str:
-    """A warning if this number is hardly meant as milliseconds since 1970; else empty."""
-    if number <= 0 or _LIKELY_FROM_MS <= number < _LIKELY_UNTIL_MS:
-        return ""
-    when = (
-        f"on {_EPOCH + timedelta(milliseconds=number):%Y-%m-%d}" if number < _LIKELY_FROM_MS else "after the year 2199"
-    )
-    return f"{number} counts as milliseconds since 1970, and that is {when}"
 
 
 def to_epoch_ms(name: str, moment: object) -> int | None:
@@ -32,9 +20,9 @@ def to_epoch_ms(name: str, moment: object) -> int | None:
         plain = datetime.combine(moment.date(), moment.time())
         offset = moment.utcoffset()
         try:
-            since = plain.astimezone() - _EPOCH if offset is None else plain.replace(tzinfo=UTC) - _EPOCH - offset
+            since = plain.astimezone() - EPOCH if offset is None else plain.replace(tzinfo=UTC) - EPOCH - offset
         except (OverflowError, ValueError):  # datetime.min and datetime.max have no local time
-            since = plain.replace(tzinfo=UTC) - _EPOCH
+            since = plain.replace(tzinfo=UTC) - EPOCH
         since += timedelta(microseconds=bool(getattr(moment, "nanosecond", 0)))
         return -(-since // timedelta(milliseconds=1))
     if moment is None or (type(moment) is int and abs(moment) < 2**63):
@@ -46,4 +34,5 @@ def warn_if_not_milliseconds(**moments: object) -> None:
     """Logs a warning for each number that is hardly meant as milliseconds."""
     for name, moment in moments.items():
         if type(moment) is int and (doubt := format_time_unit_warning(moment)):
+            explained_numbers.append(moment)
             log.warning("%s=%s; a datetime needs no unit", name, doubt)

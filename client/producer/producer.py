@@ -269,7 +269,7 @@ class Producer:
                     await self.prepare(topic)
                     topic, value, key = self.encoded(topic, value, key)
                 headers = validate_headers(headers) if headers else ()
-                stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
+                stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms, topic)
                 if telemetry.tracer is not None and self._traced:
                     span, headers = telemetry.tracer.send(topic, headers)
                 if self.lacks(topic, partition):
@@ -358,7 +358,7 @@ class Producer:
         """
         topic, value, key = self.encoded(topic, value, key)
         headers = validate_headers(headers) if headers else ()
-        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms)
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms, topic)
         if telemetry.tracer is None or not self._traced:
             batch, index = self.place(topic, value, key, headers, partition, stamp)
             return Delivery(batch, index, stamp, self.on_wait)
@@ -411,8 +411,8 @@ class Producer:
             self._sender.wake()
         return batch, index
 
-    def place_many(self, stage: deque[Staged]) -> tuple[int, int]:
-        """Internal: ``Accumulator.fill_open_batches``. Only if ``places_many``."""
+    def _place_many(self, stage: deque[Staged]) -> tuple[int, int]:
+        """``Accumulator.fill_open_batches``. Only if ``places_many``."""
         return (0, 0) if self._sender.ended else self._accumulator.fill_open_batches(stage, self._placement)
 
     def _check_partition_exists(self, topic: str, partition: int) -> None:

@@ -12,6 +12,8 @@ from logeion.wire import record_encoder
 from logeion.wire.batch import new_batch
 from logeion.wire.compression import compress
 
+from ..time_units import HINT, LIKELY_FROM_MS, LIKELY_UNTIL_MS, warn_once_of_time_unit
+
 Headers = Sequence[tuple[str, bytes | None]]
 GivenHeaders = Sequence[tuple[str, bytes | str | None]] | Mapping[str, bytes | str | None]
 # timestamp in ms, key, value, headers
@@ -71,14 +73,19 @@ def validate_partition(partition: Any) -> int:
         raise TypeError(f"partition must be a whole number or None, not {type(partition).__name__}") from None
 
 
-def validate_timestamp(timestamp_ms: Any) -> int:
-    """The timestamp as an int. Raises TypeError, ValueError."""
+def validate_timestamp(timestamp_ms: Any, topic: str = "", what: str = "timestamp_ms") -> int:
+    """The timestamp as an int. Warns of one that seems to have another unit. Raises TypeError, ValueError."""
     try:
         stamp = operator.index(timestamp_ms)
     except TypeError:
-        raise TypeError(f"timestamp_ms must be a whole number, not {timestamp_ms!r}: try int(…)") from None
+        raise TypeError(
+            f"{what} must be a whole number, not {timestamp_ms!r}: it counts milliseconds since 1970. {HINT}"
+        ) from None
+    if LIKELY_FROM_MS <= stamp < LIKELY_UNTIL_MS:
+        return stamp
     if not 0 <= stamp < 1 << 63:
         raise ValueError(f"timestamp_ms={stamp}: must be from 0 to 2^63 - 1, in milliseconds since 1970")
+    warn_once_of_time_unit(what, stamp, topic)
     return stamp
 
 
@@ -86,8 +93,8 @@ def load_compiled_encoder_if_many(records: int) -> None:
     """Call this before so many records are encoded."""
     global _encode
     if records >= COMPILED_FROM_RECORDS and _first_load.acquire(blocking=False):
-        # The import fails without a free file descriptor, for example. That must not fail the records.
-        with contextlib.suppress(ImportError, OSError):
+        # The import can fail in any way: another release may have been installed meanwhile.
+        with contextlib.suppress(Exception):
             from logeion import builds
 
             if (compiled := builds.load_for_client(builds.ENCODER)) is not None:

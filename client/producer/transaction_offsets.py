@@ -63,7 +63,7 @@ class TransactionSource:
         """The uncommitted offsets. Progress over markers alone does not replace an offset that the program chose."""
         return {
             position: at
-            for position, at in self._member.uncommitted_offsets().items()
+            for position, at in self._member.commits.uncommitted_offsets().items()
             if position.progress.has_uncommitted_records or not self._has_explicit_offset(position)
         }
 
@@ -106,7 +106,7 @@ class TransactionSource:
             position.tp: CommittedOffset(offset, "", position.epoch_before(offset))
             for position, offset in self._sent.items()
         }
-        return self._member.offsets_to_recommit() | self._chosen | moved
+        return self._member.commits.offsets_to_recommit() | self._chosen | moved
 
     def on_offsets_committed(self) -> None:
         """Notes that the last ``collect_offsets_to_commit`` are committed."""

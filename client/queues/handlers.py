@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import logging
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from ..errors import ArgumentError
+from ..consumer.failure_log import FailureLog
+from ..errors import ArgumentError, HandlerNotRunError
+from .django_connections import DjangoScope
 from .jobs import Job
-from .member import log
-
-
-class _NotRunError(ConfigError):
-    """A call of the handler does not do the handler's work."""
 
 
 def check_handler(handler: Callable[..., object], *, may_await: bool, owner: str = "queue") -> None:
@@ -33,22 +31,29 @@ def check_handler(handler: Callable[..., object], *, may_await: bool, owner: str
 def check_handler_result(result: object, owner: str = "queue") -> None:
     """Raises ConfigError if the handler has returned its work undone. That job must not be accepted."""
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise _NotRunError(
+        raise HandlerNotRunError(
             f"the handler has returned {result!r} without running it: a handler must not yield, "
             f"and an async handler needs the {owner} of logeion.aio"
         )
 
 
 @contextlib.contextmanager
-def guard_job_attempt(group: str, job: Job[Any, Any], clean_up: Callable[[Exception | None], None]) -> Iterator[None]:
-    """Like ``with job:``, but the handler's exception is logged instead of raised. ``clean_up`` learns of a failure."""
+def log_failed_jobs(group: str) -> Iterator[FailureLog]:
+    """The log for one call of ``run``."""
+    failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed")
     try:
-        with job:
+        yield failures
+    finally:
+        failures.flush()
+
+
+@contextlib.contextmanager
+def guard_job_attempt(group: str, job: Job[Any, Any], django: DjangoScope, failures: FailureLog) -> Iterator[None]:
+    """Like ``with job:``, but the handler's exception is logged instead of raised."""
+    try:
+        with django, job:
             yield
-    except _NotRunError:
+    except HandlerNotRunError:
         raise
     except Exception as error:
-        log.exception("queue %r: %r has failed", group, job)
-        clean_up(error)
-    else:
-        clean_up(None)
+        failures.add(f"queue {group!r}: {job!r} has failed", error)

@@ -11,7 +11,7 @@ from logeion.wire.reasons import Reason
 
 from .. import clock, telemetry
 from ..arguments import with_argument_checks
-from ..errors import ClientError
+from ..errors import ClientError, RejectError
 from ..forks import not_picklable_error, used_after_fork_error
 from ..net.cluster import Cluster
 from ..topics import Record
@@ -148,7 +148,8 @@ class Job(Generic[K, V]):
             self._failure = telemetry.error_type_label(error)
         self._end_span()
         if not self._ended and not self._home.cluster.elsewhere:
-            self._acknowledge(ACK_ACCEPT if kind is None else ACK_RELEASE, acknowledgement_reason(error))
+            failure = ACK_REJECT if isinstance(error, RejectError) else ACK_RELEASE
+            self._acknowledge(ACK_ACCEPT if kind is None else failure, acknowledgement_reason(error))
 
     async def __aenter__(self) -> Job[K, V]:
         return self.__enter__()

@@ -118,7 +118,7 @@ def choose_build(name: str = "") -> Build:
         return fall_back_to_plain(name, reason)
     try:
         importlib.import_module(LIBRARY)
-    except ImportError as error:
+    except Exception as error:  # a damaged extension module can raise anything
         return fall_back_to_plain(name, f"the compiled code cannot be loaded: {error}")
     return Build("compiled")
 
@@ -165,6 +165,10 @@ def load_for_client(name: str) -> ModuleType | None:
     finally:
         sys.modules[name] = imported  # an extension module enters itself there
     return module
+
+
+def load_decoder() -> None:
+    """A running program of release 0.4.0 calls this after a newer release was installed. It keeps its plain decoder."""
 
 
 def describe_build() -> str:

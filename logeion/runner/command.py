@@ -15,8 +15,9 @@ import time
 
 from logeion import host
 from logeion.actors.kinds import TREE
-from logeion.actors.launch.claim import StartError, clear_run_dir, lock_data_directory
+from logeion.actors.launch.claim import StartError, lock_data_directory
 from logeion.actors.launch.command import is_ignored_sighup
+from logeion.actors.launch.own_files import clear_run_dir
 from logeion.actors.launch.ports import Ports
 from logeion.actors.launch.root import Root
 from logeion.actors.restarts import Restarts

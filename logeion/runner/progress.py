@@ -28,7 +28,7 @@ class Meter:
     """The figures of one instance, over all its processes and starts. ``shown`` changes seldom."""
 
     def __init__(self, earlier: Figures | None = None) -> None:
-        self._counts = earlier and Figures(failed=earlier.failed, late=earlier.late)
+        self._counts = earlier and Figures(**earlier.counts())
         self.shown: Figures | None = self._counts
         # By pid: when it spoke last, and its figures without the counts.
         self._processes: dict[bytes, tuple[float, Figures]] = {}
@@ -38,9 +38,9 @@ class Meter:
         for found in filter(None, map(_FIGURES.fullmatch, lines)):
             with contextlib.suppress(msgspec.DecodeError, UnicodeError):
                 told = msgspec.json.decode(found[2], type=Figures)
-                self._counts = sum_process_metrics([self._counts, Figures(failed=told.failed, late=told.late)])
+                self._counts = sum_process_metrics([self._counts, Figures(**told.counts())])
                 if found[1] in self._processes or len(self._processes) < PROCESSES_MAX:
-                    self._processes[found[1]] = now, replace(told, failed=0, late=0)
+                    self._processes[found[1]] = now, replace(told, **Figures().counts())
 
     def refresh_totals(self, now: float) -> None:
         """Bring ``shown`` up to date."""

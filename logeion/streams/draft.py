@@ -230,7 +230,7 @@ class Task:
             encoded_key,
             validate_headers(headers) if headers else (),
             partition,
-            None if timestamp_ms is None else validate_timestamp(timestamp_ms),
+            None if timestamp_ms is None else validate_timestamp(timestamp_ms, topic.name),
         )
         if (tracer := telemetry.tracer) is not None:
             self._draft.trace_last_output(tracer)

@@ -11,9 +11,10 @@ import msgspec
 
 from logeion.client import telemetry
 from logeion.client.errors import said
+from logeion.client.letter_headers import ERROR_TEXT_MAX, Death, iter_letter_forms
 from logeion.client.positions import TopicPartition
 from logeion.client.registry.readers import Read, SchemaNeededError
-from logeion.client.topics import DecodeError, failure_headers
+from logeion.client.topics import DecodeError
 from logeion.wire.records import Record as RawRecord
 
 from .draft import CURRENT, EVERY_PARTITION, UNCOMMITTED, Draft, Output, Task
@@ -36,7 +37,6 @@ from .windows import Windows
 MARK_AGAIN_MS = 60_000
 # While a row waits to be due, a restart sets the time of an idle task back by at most this much.
 RUN_ON_MS = 10_000
-ERROR_TEXT_MAX = 1000
 
 
 class Counts(msgspec.Struct):
@@ -371,16 +371,21 @@ class Machine:
         if action == "stop":
             raise ProcessingError(*where, raw.offset, text) from error
         if dead_letters:
-            # With the record's own timestamp, retention might delete the letter at once.
-            send = partial(self._draft.add_output, dead_letters, timestamp_ms=self._draft.wall_ms)
-            try:
-                send(raw.value, raw.key, failure_headers(where, raw, text))
-            except ValueError:  # too large: the letter only names the record's place
-                send(None, None, failure_headers(where, RawRecord(raw.offset, raw.timestamp), text))
-                if (tracer := telemetry.tracer) is not None:  # a whole letter has its record's context
-                    self._draft.trace_last_output(tracer)
+            death = Death(self._processor.name, text, type(error).__name__, 1, self._partitions)
+            self._add_dead_letter(dead_letters, where, raw, death)
         self._draft.size += len(text)
         self.failures.append(Failure(where.topic, self._error_type, text))
+
+    def _add_dead_letter(self, topic: str, where: TopicPartition, raw: RawRecord, death: Death) -> None:
+        # With the record's own timestamp, retention might delete the letter at once.
+        send = partial(self._draft.add_output, topic, timestamp_ms=self._draft.wall_ms)
+        *copies, bare = iter_letter_forms(where, raw, death)
+        for letter in copies:
+            with contextlib.suppress(ValueError):  # too large
+                return send(letter.value, letter.key, letter.headers)
+        send(None, None, bare.headers)
+        if (tracer := telemetry.tracer) is not None:  # a whole letter has its record's context
+            self._draft.trace_last_output(tracer)
 
     def _send_watermark(self, *, idle: bool) -> None:
         if not self._processor.fed:

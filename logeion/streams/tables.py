@@ -245,7 +245,7 @@ class Timer(State[K, bytes]):
     def set(self, key: K, at_ms: int) -> None:
         """Sets or moves the key's time, in milliseconds since 1970. A time in the past fires after this call."""
         draft, rows = current_draft_and_rows(self)
-        draft.put_row(rows, self.encoded_key(key), b"", validate_timestamp(at_ms))
+        draft.put_row(rows, self.encoded_key(key), b"", validate_timestamp(at_ms, what="at_ms"))
 
     def get(self, key: K) -> int | None:
         """The key's time; None if it has none."""

@@ -45,8 +45,9 @@ class Group:
             "enable_auto_commit": False,
             "auto_offset_reset": "earliest",
         }
+        callbacks = self._on_assigned, None, None
         self.member: Member = create_member(
-            cluster, self._claims, processor.name, [processor.first_input], settings, (self._on_assigned, None, None)
+            cluster, self._claims, processor.name, [processor.first_input], settings, callbacks, is_fenced=True
         )
         self.member.start()
         self._watching = asyncio.create_task(self._watch_for_errors(fail))

@@ -170,7 +170,9 @@ class Runtime:
         closing.push_async_callback(self._group.close)
         if settings.leaves:
             self._group.member.leave_at_close()
-        self._writer = Writer(cluster, f"{processor.name}.{settings.instance_id}", settings.transaction_timeout_ms)
+        letters = {processor.dead_letters, *(source.topic.dead_letters for source in processor.sources.values())}
+        writer_id = f"{processor.name}.{settings.instance_id}"
+        self._writer = Writer(cluster, writer_id, settings.transaction_timeout_ms, letters)
         closing.push_async_callback(self._writer.close)
         await self._writer.producer.init_transactions()  # ends the transaction of a killed predecessor
         await self._writer.prepare_topics(processor.changelogs)

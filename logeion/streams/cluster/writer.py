@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
+from logeion.client.admin.queue_setup import try_to_create_letters_topic
 from logeion.client.admin.retention import CHECKED_AGE_MS, DueRecords
 from logeion.client.aio.clients import OpenClients, Producer
 from logeion.client.errors import BufferFullError
@@ -27,7 +28,8 @@ from .reader import FETCH_BYTES
 class Writer:
     """The one transactional producer of a process. The methods raise what the producer raises, and StreamsError."""
 
-    def __init__(self, cluster: Cluster, transactional_id: str, timeout_ms: int) -> None:
+    def __init__(self, cluster: Cluster, transactional_id: str, timeout_ms: int, letters: Collection[str]) -> None:
+        """``letters`` are the topics of dead letters."""
         settings = {
             "transactional_id": transactional_id,
             "transaction_timeout_ms": timeout_ms,
@@ -36,7 +38,7 @@ class Writer:
         }
         self.producer: Producer = Producer.of(cluster, OpenClients(), settings)
         self.producer.failures.muted = True  # a failed record fails the commit, and its work is repeated
-        self._cluster = cluster
+        self._cluster, self._letters = cluster, letters
         self._registered = Registered(cluster, cluster.deadline_s)
         self._partitions: dict[str, int] = {}
         self._due_records = DueRecords(cluster)
@@ -48,6 +50,8 @@ class Writer:
                 await self._registered.register_schemas(topic)
                 topic = topic.name
             if topic not in self._partitions:
+                if topic in self._letters:
+                    await try_to_create_letters_topic(self._cluster, topic)
                 await require_topic(self._cluster, topic, auto_create=True)
                 self._partitions[topic] = await self.producer.prepare(topic)
 

@@ -1,0 +1,64 @@
+"""Tells which dead letters in a topic are those of a queue, a group or a processor."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import zlib
+from typing import NamedTuple
+
+from logeion.wire import errors
+
+from ..letter_headers import Origin
+from .queues import Queues
+
+# How a broker without settings of groups, or without queues, refuses a question about them.
+UNKNOWN_REQUEST = (errors.InvalidRequestError, errors.UnsupportedVersionError)
+
+
+class LetterSource(NamedTuple):
+    """The letters of ``name`` in ``topic``. ``reads`` has the topics that it reads, as far as they are known."""
+
+    name: str
+    topic: str
+    is_queue: bool
+    reads: frozenset[str]
+
+    @property
+    def owner(self) -> str:
+        """For messages."""
+        return f"{'queue' if self.is_queue else 'group'} {self.name!r}"
+
+    @property
+    def noun(self) -> str:
+        """What its records are called."""
+        return "job" if self.is_queue else "record"
+
+    def owns(self, origin: Origin) -> bool:
+        """Several may share the topic. A letter that names no group belongs to each reader of its record's topic."""
+        if origin.group is not None:
+            return origin.group == self.name
+        return origin.place.topic in self.reads or not self.reads or origin.offset < 0
+
+
+def default_dead_letter_topic(group: str) -> str:
+    """The default topic for a group's dead letters. Not every name of a group fits into that of a topic."""
+    plain = re.sub(r"[^A-Za-z0-9._-]", "-", group)[:200]
+    return f"dlq.{group}" if plain == group else f"dlq.{plain}-{zlib.crc32(group.encode()):08x}"
+
+
+async def describe_letter_source(admin: Queues, name: str, topic: str, *, to_list: bool = False) -> LetterSource:
+    """A group that does not exist reads nothing. ``to_list`` needs no permission on it. Raises LogeionError."""
+    with contextlib.suppress(*[errors.GroupAuthorizationFailedError] * to_list):
+        with contextlib.suppress(errors.GroupIdNotFoundError):
+            return LetterSource(name, topic, False, frozenset(await fetch_topics_of_group(admin, name)))
+        with contextlib.suppress(errors.GroupIdNotFoundError, *UNKNOWN_REQUEST):
+            await admin.queue(name)
+            return LetterSource(name, topic, True, frozenset(at.topic for at in await admin.queue_backlog(name)))
+    return LetterSource(name, topic, False, frozenset())
+
+
+async def fetch_topics_of_group(admin: Queues, name: str) -> set[str]:
+    """The topics in which a consumer group has members or offsets. Raises GroupIdNotFoundError."""
+    assigned = [where for member in (await admin.group(name)).members for where in member.partitions]
+    return {where.topic for where in (*await admin.group_offsets(name), *assigned)}

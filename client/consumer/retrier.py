@@ -1,0 +1,205 @@
+"""What ``safe=True`` adds to one call of ``run``: it retries failed records, and stores the letters of bad ones."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from typing import Any, NamedTuple, Protocol
+
+from logeion.wire.errors import LogeionError
+
+from .. import clock, telemetry
+from ..errors import RejectError
+from ..net.retries import retry_advice
+from ..positions import TopicPartition
+from .failure_log import FailureLog, describe_error, log
+from .mailboxes import Entry, Mailboxes
+from .retries import Retries, RetryPolicy
+from .tasks import cancel_and_wait
+
+# The pause before another try to store a letter, or to create the topic.
+STORE_AGAIN_S = 2.0
+# A record that is retried for this long is reported as a wait for an outage.
+OUTAGE_S = 10.0
+WARN_EVERY_S = 60.0
+
+
+class Letters(Protocol):
+    """Stores dead letters, as ``LetterWriter`` does. Both calls raise LogeionError."""
+
+    async def prepare(self, topic: str) -> None: ...
+
+    async def write(
+        self,
+        topic: str,
+        where: TopicPartition,
+        fetched: Any,
+        error: BaseException,
+        attempts: int | None = None,
+        *,
+        needs_copy: bool = True,
+    ) -> None: ...
+
+
+class Safety(NamedTuple):
+    """The settings of a consumer with ``safe=True``."""
+
+    group: str
+    policy: RetryPolicy
+    topic: str  # of the dead letters
+    letters: Letters
+
+
+class Retrier:
+    """``on_change`` is called when a record may begin or a window has room. ``on_error`` gets what must end ``run``."""
+
+    def __init__(
+        self,
+        safety: Safety,
+        boxes: Mailboxes,
+        on_change: Callable[[bool], None],
+        on_error: Callable[[BaseException], None],
+    ) -> None:
+        self.rule: Retries = Retries(safety.policy)
+        self._group, self._topic, self._letters, self._boxes = safety.group, safety.topic, safety.letters, boxes
+        self._on_change, self._on_error = on_change, on_error
+        self._timer: clock.Timer | None = None
+        self._timer_at = math.inf
+        self._storing: dict[Entry, asyncio.Task[None]] = {}
+        self._failures = FailureLog(logging.WARNING, "calls of the handler have failed")
+        self._given_up = FailureLog(logging.ERROR, "records have become dead letters")
+        self._unstored = FailureLog(logging.ERROR, "tries to store a dead letter have failed")
+        self._last_error = ""
+        self._outage_s = 0.0
+        self._warned_at: float | None = None
+        telemetry.OUTAGE_TIME.add_source(self._outage_samples)
+
+    async def prepare(self) -> None:
+        """Waits until the topic of dead letters exists. Raises ConfigError if this client cannot use it."""
+        while True:
+            try:
+                return await self._letters.prepare(self._topic)
+            except LogeionError as error:
+                if not retry_advice(error).retry:
+                    raise
+                log.info("cannot prepare the topic %r for dead letters, and will try again: %s", self._topic, error)
+            await clock.sleep(STORE_AGAIN_S)
+
+    def on_failure(self, entry: Entry, error: Exception) -> None:
+        """The record waits for a retry, or becomes a dead letter."""
+        boxes, rule = self._boxes, self.rule
+        began = boxes.end_call(entry)
+        if isinstance(error, RejectError):
+            return self._give_up(entry, error, rule.on_given_up(entry, is_rejected=True))
+        is_alone = all(other in rule.failing for other in boxes.running)
+        if rule.on_failure(entry, began, clock.now(), is_alone=is_alone):
+            return self._give_up(entry, error, rule.on_given_up(entry))
+        is_repeat = rule.failing[entry].calls > 1
+        boxes.wait_for_retry(entry, is_stuck=is_repeat)
+        self._last_error = f"{entry}: {describe_error(error)}"
+        text = f"the handler of {entry} has failed, and the record will be retried"
+        self._failures.add(text, error, is_repeat=is_repeat or rule.is_outage)
+
+    def on_retry_begun(self, entry: Entry) -> None:
+        self.rule.on_retry_begun(entry)
+        telemetry.RETRIES.add(1, self._group, entry.window.tp.topic)
+
+    # Waiting
+
+    def set_timer(self) -> None:
+        """Call this after each call's end, while records are failing."""
+        at = min(self.rule.due_at, self.rule.probe_at)
+        if at < self._timer_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_at, self._timer = at, clock.Timer(at, self._on_timer)
+
+    def _on_timer(self) -> None:
+        now, has_room = max(clock.now(), self._timer_at), False
+        self._timer_at, self._timer = math.inf, None
+        for entry in self.rule.pop_due(now):
+            self._boxes.retry(entry)
+        if self.rule.probe_at <= now:
+            self.rule.on_probe(now)
+            has_room = self._boxes.admit_probes()
+        self._on_change(has_room)
+
+    # Dead letters
+
+    def _give_up(self, entry: Entry, error: Exception, calls: int) -> None:
+        task = self._storing[entry] = asyncio.create_task(self._store_letter(entry, error, calls))
+        task.add_done_callback(lambda _: self._on_letter_stored(entry, task))
+
+    async def _store_letter(self, entry: Entry, error: Exception, calls: int) -> None:
+        while not await self.try_to_store_letter(entry.window.tp, entry.fetched, error, calls):
+            self._boxes.wait_for_retry(entry, is_stuck=True)
+            self._on_change(False)
+            await clock.sleep(STORE_AGAIN_S)
+
+    async def try_to_store_letter(
+        self, tp: TopicPartition, fetched: Any, error: Exception, calls: int | None = None, topic: str = ""
+    ) -> bool:
+        """Logs what has happened, and returns whether the letter is stored. ``topic`` replaces the group's own."""
+        topic, place = topic or self._topic, f"{tp.topic}[{tp.partition}] offset {fetched.offset}"
+        try:
+            await self._letters.write(topic, tp, fetched, error, attempts=calls, needs_copy=False)
+        except LogeionError as failure:
+            self._unstored.add(f"{place} stays unfinished until topic {topic!r} takes its dead letter", failure)
+            return False
+        telemetry.DEAD_LETTERS.add(1, self._group, tp.topic)
+        self._given_up.add(f"{place} is now a dead letter in topic {topic!r}", error)
+        return True
+
+    def _on_letter_stored(self, entry: Entry, task: asyncio.Task[None]) -> None:
+        del self._storing[entry]
+        if task.cancelled() or entry.record is None:  # its partition is removed
+            return
+        if (error := task.exception()) is not None:
+            self._boxes.wait_for_retry(entry, is_stuck=True)
+            self._on_error(error)
+        else:
+            self._on_change(self._boxes.finish(entry))
+
+    def forget_removed_records(self) -> None:
+        """Call this after ``Mailboxes.remove``."""
+        self.rule.forget_removed_records()
+        for entry, task in self._storing.items():
+            if entry.record is None:
+                task.cancel()
+
+    async def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._outage_s = 0.0
+        self._flush_logs(math.inf)
+        await cancel_and_wait(*self._storing.values())
+
+    # Reports
+
+    def report(self, now: float) -> None:
+        """Call this about once a second."""
+        self._flush_logs(now)
+        since = self.rule.undecided_since()
+        self._outage_s = 0.0 if since is None or now - since < OUTAGE_S else now - since
+        if not self._outage_s:
+            if self._warned_at is not None and not self.rule.failing:
+                self._flush_logs(math.inf)  # a later count would read like a new outage
+                log.warning("no record of group %r waits for a retry any more", self._group)
+                self._warned_at = None
+        elif self._warned_at is None or now - self._warned_at >= WARN_EVERY_S:
+            self._warned_at = now
+            log.warning(
+                "group %r has waited for %.0f s for the end of an outage. Records that fail: %d. Too few others "
+                "succeed to take them for bad records, so they are retried until they succeed. If they are bad, mend "
+                "the handler, or let it raise logeion.RejectError for them. The last failure: %s",
+                *(self._group, self._outage_s, len(self.rule.failing), self._last_error),
+            )
+
+    def _flush_logs(self, now: float) -> None:
+        for failures in (self._failures, self._given_up, self._unstored):
+            failures.flush(now)
+
+    def _outage_samples(self) -> telemetry.Samples:
+        return {(self._group,): self._outage_s}

@@ -1,0 +1,107 @@
+"""The headers of dead letters: those that a client writes, and how to read them and a queue's. Pure.
+
+A client writes the letters of groups, processors and ``on_decode_error``. A broker writes those of a queue (KIP-1191).
+In both, the headers that tell the origin follow the record's own, and begin with the topic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from logeion.wire.records import Record
+
+from .partitioner import by_murmur2
+from .positions import TopicPartition
+
+Headers = list[tuple[str, bytes | None]]
+
+CLIENT_PREFIX, QUEUE_PREFIX = "logeion.dead-letter.", "__dlq.errors."
+ERROR_TEXT_MAX = 1000
+TOO_LARGE = "The record is too large for this topic."
+
+
+class Death(NamedTuple):
+    """Who gave a record up, and why. ``partitions`` is the size of the record's topic, or 0 if that is unknown."""
+
+    group: str | None
+    error: str
+    exception: str = ""
+    attempts: int | None = None
+    partitions: int = 0
+
+
+def iter_letter_forms(where: TopicPartition, raw: Record, death: Death) -> Iterator[Record]:
+    """The record's letter, and then smaller ones for a topic that refuses it. The last has no copy of the record.
+
+    The error's text never costs a letter its copy.
+    """
+    is_by_key = raw.key is not None and death.partitions and by_murmur2(raw.key, death.partitions) == where.partition
+    origin = {"topic": where.topic, "partition": where.partition, "offset": raw.offset, "timestamp": raw.timestamp}
+    whole = origin | {
+        "error": death.error[:ERROR_TEXT_MAX],
+        "group": death.group,
+        "exception": death.exception or None,
+        "attempts": death.attempts,
+        "partitioner": "murmur2" if is_by_key else None,
+    }
+    for notes in (whole, origin | {"error": "", "group": death.group}):
+        yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *_encode_notes(notes)])
+    yield Record(headers=_encode_notes(whole | {"omitted": TOO_LARGE}))
+
+
+def _encode_notes(notes: dict[str, object]) -> Headers:
+    return [
+        (CLIENT_PREFIX + name, str(note).encode(errors="backslashreplace"))
+        for name, note in notes.items()
+        if note is not None
+    ]
+
+
+def format_place(where: TopicPartition, offset: int) -> str:
+    """How the text of a letter's error begins."""
+    return f"{where.topic}[{where.partition}] offset {offset}: "
+
+
+class Origin(NamedTuple):
+    """What the headers of a dead letter tell. ``notes`` has them without their prefix, and ``own`` has the record's.
+
+    ``group`` is None if a client without a group wrote the letter, or one of Logeion 0.5.0 or before.
+    ``offset`` is negative if a processor's timer or window has failed. Such a letter has no record.
+    """
+
+    place: TopicPartition
+    offset: int
+    group: str | None
+    is_of_queue: bool
+    notes: dict[str, bytes]
+    own: Headers
+
+    @property
+    def home_partition(self) -> int | None:
+        """The partition to which the record returns; None if its key decides, as it did the first time.
+
+        So the record follows its key if the topic has grown, or if a person has corrected the key.
+        """
+        return None if self.notes.get("partitioner") == b"murmur2" else self.place.partition
+
+
+def parse_origin(headers: Sequence[tuple[str, bytes | None]]) -> Origin | None:
+    """None if these are not the headers of a dead letter. If a record has died twice, the last set counts."""
+    firsts = (CLIENT_PREFIX + "topic", QUEUE_PREFIX + "topic")
+    start = max((at for at, (name, _) in enumerate(headers) if name in firsts), default=None)
+    if start is None:
+        return None
+    prefix = headers[start][0].removesuffix("topic")
+    notes = {name.removeprefix(prefix): note or b"" for name, note in headers[start:] if name.startswith(prefix)}
+    if prefix == QUEUE_PREFIX and "group" not in notes:  # KIP-1191 does not fix the order
+        notes = {name.removeprefix(prefix): note or b"" for name, note in headers if name.startswith(prefix)}
+    try:
+        place, offset = TopicPartition(notes["topic"].decode(), int(notes["partition"])), int(notes["offset"])
+        group = notes["group"].decode() if "group" in notes or prefix == QUEUE_PREFIX else None
+    except (KeyError, ValueError):
+        return None
+    # A tracer may add a header after those of a client's letter.
+    before = headers if prefix == QUEUE_PREFIX else headers[:start]
+    own = [header for header in before if not header[0].startswith(prefix)]
+    return Origin(place, offset, group, prefix == QUEUE_PREFIX, notes, own) if place.partition >= 0 else None
