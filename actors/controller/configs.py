@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from logeion.findings.mutes import MUTE, MUTES_MAX
 from logeion.log.config import LIST, MIRROR_CONFIGS, TOPIC_CONFIGS, TopicConfig
 from logeion.wire.errors import (
     ConfigError,
@@ -52,6 +53,8 @@ def alter_configs(
             records = [*_alter_log_levels(image, request)]
         case "group" | "client-metrics":
             records = [*_alter_group_or_metrics(image, request, limits)]
+        case "mute":
+            records = [*_alter_mutes(image, request)]
         case _:
             raise InvalidRequestError(f"resources of the kind {request.resource} cannot be altered here")
     levels = features.required_feature_records(image, records)
@@ -133,6 +136,18 @@ def _alter_group_or_metrics(image: MetadataImage, request: AlterConfigs, limits:
                 bound = f"at least {lowest}" if int(change.value) < lowest else f"at most {highest}"
                 raise InvalidConfigError(f"{change.key}={change.value!r}: must be {bound}")
     return changes
+
+
+def _alter_mutes(image: MetadataImage, request: AlterConfigs) -> list[ConfigChanged]:
+    """Only a Node sends this resource, and it has checked the keys and values."""
+    before, wanted = image.config_overrides(MUTE, ""), {change.key: change.value for change in request.changes}
+    if sum(value is not None for value in {**before, **wanted}.values()) > MUTES_MAX:
+        raise InvalidConfigError(f"a cluster can have {MUTES_MAX} mutes: remove some, or use a pattern")
+    return [
+        ConfigChanged(resource=MUTE, name="", key=key, value=value)
+        for key, value in wanted.items()
+        if value != before.get(key)
+    ]
 
 
 def _changed_config_records(

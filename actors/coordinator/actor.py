@@ -31,7 +31,7 @@ from functools import partial
 from typing import get_args
 
 from logeion.log.steps import run_in_thread
-from logeion.wire.errors import RequestTimedOutError
+from logeion.wire.errors import CoordinatorLoadInProgressError, RequestTimedOutError
 
 from ..component import handles
 from ..lanes.lane import Lane
@@ -42,6 +42,7 @@ from ..messages import (
     GroupRead,
     ListGroups,
     ReadGroup,
+    Refused,
     ShareHeartbeat,
     TopicsGone,
     UseKafkaFormat,
@@ -185,8 +186,10 @@ class CoordinatorShell(StateLogShell):
 
     @handles(*get_args(Request), ListGroups)
     def _on_request(self, lane: Lane, request: int, message: Request | ListGroups) -> None:
-        assert self.service is not None
-        if isinstance(message, NEED_TOPICS) and not self.topics.known.is_set():
+        if self.service is None:
+            # Only the index can ask so early, on the lane by which the group is loaded. It asks again later.
+            lane.reply(request, Refused(code=CoordinatorLoadInProgressError.code, reason="the group is being loaded"))
+        elif isinstance(message, NEED_TOPICS) and not self.topics.known.is_set():
             self.topics.start()
             self._early.append((lane, request, message))
         else:

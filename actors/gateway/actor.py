@@ -158,6 +158,8 @@ class GatewayShell(Shell):
             return m.LogsDescribed(
                 logs=[], gaps=partitions.gaps.list_recent(topics, now), fetches=list_fetches(cursors, now)
             )
+        if asked.refusals:
+            return m.LogsDescribed(logs=[], refusals=self.gateway.clients.refused.list_refusals())
         if asked.producers_of:
             producers = self.gateway.partitions.outcomes.producers
             return m.LogsDescribed(logs=[], producers=producers.list_producers(asked.producers_of, self.loop.time()))

@@ -125,7 +125,9 @@ def build_api_table(
             whole_request_rule(cluster_acl_check(ALTER), refusal=refusals.refuse_copy_records),
         ),
         # Topics and settings
-        "Metadata": ApiRow(partial(handle_metadata, cluster, metadata_cache), authorized_by_handler),
+        "Metadata": ApiRow(
+            partial(handle_metadata, cluster, metadata_cache, groups, transactions), authorized_by_handler
+        ),
         "DescribeTopicPartitions": ApiRow(partial(describe_topic_partitions, cluster), authorized_by_handler),
         "CreateTopics": ApiRow(partial(create_topics, cluster), topic_rules.create_topics),
         "CreatePartitions": ApiRow(partial(create_partitions, cluster), topic_rules.create_partitions),

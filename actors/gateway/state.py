@@ -42,6 +42,7 @@ class GatewayState:
     def apply_metadata(self, offset: int, next_offset: int, records: list[MetadataRecord], snapshot: bool) -> None:
         """Apply committed metadata to the image, let the parts follow it, and wake the tasks that wait for it."""
         touched, deleted = self.cluster.apply_metadata_records(offset, next_offset, records, snapshot)
+        self.clients.librdkafka.on_metadata_applied(records)
         self.partitions.on_metadata_changed(touched, deleted)
         self.transactions.lanes.on_metadata_changed(self.cluster.image)
         if self.queues.has_state_topic:

@@ -14,6 +14,7 @@ from functools import lru_cache
 import msgspec
 
 from logeion.log.steps import Steps
+from logeion.progress.states import NEW_RUN_S
 from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
 
 from ..coordinator.classic import ClassicGroup
@@ -22,7 +23,7 @@ from ..coordinator.kafka_schemas import plain_commit_time
 from ..coordinator.machine import IDLE_MS, GroupMachine
 from ..coordinator.share import SHARE
 from ..coordinator.stored import Stored, assemble_group_records, is_msgpack
-from ..coordinator.tenure import EPOCH_AFTER_ONE_RUN
+from ..coordinator.tenure import EPOCH_AFTER_ONE_RUN, describe_past
 from ..messages import GroupDescribed
 from ..settings.sections import GroupsSection
 
@@ -70,11 +71,18 @@ class Summary(msgspec.Struct, frozen=True, gc=False):
     used_ms: int
     # When the retention of the oldest offset began.
     oldest_ms: int
+    # Whether its last run was too long for a trial.
+    has_run_long: bool = False
 
     @property
     def in_use(self) -> bool:
         """Whether the group has members or an open transaction, or is a queue."""
         return self.traits.has_members or self.traits.has_pending or self.traits.group_type == SHARE
+
+    @property
+    def is_regular(self) -> bool:
+        """Whether the group has run more than once, or for long."""
+        return self.traits.runs != ONCE or self.has_run_long
 
     def is_idle(self, now_ms: int) -> bool:
         """Whether the group has not been used for over seven days."""
@@ -106,7 +114,8 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
         else:
             times.append(time_ms)
             topic_ids.add(record.extra.hex())
-    machine.restore_from_records(assemble_group_records(others), assemble_group_records(pending))
+    decoded = list(assemble_group_records(others))
+    machine.restore_from_records(decoded, assemble_group_records(pending))
     times += [value.commit_time_ms for value in machine.offsets.committed.values()]
     group, entry, runs, left_ms = machine.membership, machine.to_list_groups_entry(), UNKNOWN, 0
     if isinstance(group, (ClassicGroup, ConsumerGroup)):
@@ -128,7 +137,9 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
         epochs=None if empty is None else (empty.group_epoch, empty.assignment_epoch),
         assignor="" if empty is None else empty.assignor,
     )
-    return Summary(traits, max([left_ms, *times]), max(left_ms, min(times, default=0)))
+    past = describe_past(decoded, left_ms)
+    has_run_long = not past.by_command and (past.run_s or 0) >= NEW_RUN_S
+    return Summary(traits, max([left_ms, *times]), max(left_ms, min(times, default=0)), has_run_long)
 
 
 def max_idle_groups(settings: GroupsSection) -> int:

@@ -448,6 +448,16 @@ async def is_host_reachable(loop: asyncio.AbstractEventLoop, host: str, port: in
     return True
 
 
+async def is_port_refusing(loop: asyncio.AbstractEventLoop, host: str, port: int, timeout_s: float) -> bool:
+    """Whether that host's kernel says in this time that no process listens there."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            (await _connect_first_reachable_address(loop, host, port)).close()
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return False
+
+
 @contextlib.asynccontextmanager
 async def _handshake_timeout(target: str, host: str, port: int) -> AsyncIterator[None]:
     """Limit a handshake to ``HANDSHAKE_S``, and turn its failures into ``LaneError``."""

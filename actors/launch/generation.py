@@ -6,7 +6,8 @@ from pathlib import Path
 
 from logeion.log.disk.files import Files
 
-from .claim import META, StartError, unusable_directory_error
+from .claim import StartError, unusable_directory_error
+from .own_files import META
 
 NAME = "generation"
 

@@ -14,7 +14,8 @@ from logeion.volumes import KAFKA_DIRS, SUBFOLDER, log_dirs_from_environment
 
 from ..settings.kafka_variables import select_variables
 from ..settings.loading import Loaded
-from .claim import META, NODES, TREE_LOCK
+from .claim import is_of_another_broker
+from .own_files import META, NODES, TREE_LOCK
 
 # The Dockerfile's user.
 IMAGE_UID = 9092
@@ -130,8 +131,7 @@ def _has_node_data(directory: str) -> bool:
         return False
     except OSError:
         return True
-    # A file that is neither ours nor Kafka's is damaged.
-    return b"logeion.format" in head or b"version=" not in head
+    return not is_of_another_broker(head)
 
 
 def _find_kafka_mounts(environment: Mapping[str, str], volume: str) -> dict[str, str]:

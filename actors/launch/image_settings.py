@@ -38,8 +38,9 @@ from ..settings.kafka_variables import (
 )
 from ..settings.loading import Loaded, load_config, override_defaults
 from ..settings.translation import translate_settings
-from .claim import META, unusable_directory_error
+from .claim import unusable_directory_error
 from .image_directory import choose_directory, directory_warnings, lacks_directory
+from .own_files import META
 from .secured import check_listeners
 
 _BIND = "LOGEION_LISTENERS__BIND"

@@ -15,8 +15,9 @@ from logeion.wire.errors import ConfigError
 from ..settings.addresses import is_wildcard_host
 from ..settings.config import Config
 from ..settings.loading import Loaded
-from .claim import META, NODES, StartError, unusable_directory_error
+from .claim import StartError, unusable_directory_error
 from .image_settings import load_config_with_image_layers
+from .own_files import META, NODES
 from .secured import check_cluster_auth
 
 

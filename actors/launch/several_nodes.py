@@ -37,7 +37,7 @@ from ..runtime.process.processes import kill_descendants, reap_children
 from ..runtime.process.thespian_traps import keep_open_in_children
 from ..settings.addresses import format_address, parse_address
 from ..settings.config import OF_EACH_NODE, Config
-from .claim import NODES, Claim, StartError, erase_data, lock_data_directory, require_hard_link_support
+from .claim import Claim, StartError, erase_data, lock_data_directory, require_hard_link_support
 from .command import (
     STOP_MAX_S,
     STOP_S,
@@ -59,13 +59,13 @@ from .options import (
     load_settings,
     resolve_paths,
 )
+from .own_files import NODES, SECRET
 from .ports import Ports
 from .secured import check_listeners
 
 # JSON logs show the logger's name, so it stays as released.
 log: logging.Logger = logging.getLogger("logeion.actors.tree.several_nodes")
 
-SECRET = "cluster.secret"
 CLUSTER_ADDRESS = "127.0.0.1"
 
 Announce = Callable[[list[dict[str, Any]], float, Path], None]
@@ -126,8 +126,8 @@ def plan_node_configs(
     taken = {*kafka, *admin, *(registry.port or 0 for registry in registries)}
     cluster = _choose_cluster_ports(ports, known.cluster_ports, count, taken)
     more = ports.assign_extra_listener_ports(listeners.more, count, {*taken, *cluster})
-    if options.fresh:
-        erase_data(directory)
+    for warning in erase_data(directory) if options.fresh else ():
+        log.warning("%s", warning)
     secret = directory / SECRET
     _create_secret_file(secret)
     known = Known(nodes=count, voters=known.voters, cluster_ports=cluster)

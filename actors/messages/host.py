@@ -11,6 +11,7 @@ from .processes import ActorEntry
 class StateChanged(Message, frozen=True, kw_only=True):
     """An actor to Node: the actor's state (``starting running stopping failed``), with the cause of a failure.
 
+    ``handed-over`` means that a Partition or Replica has done its part in a planned move.
     ``failed`` with a ``code`` (Kafka's) means that another start is useless until a person has acted.
     """
 

@@ -83,6 +83,16 @@ class LimitReached(Message, frozen=True, kw_only=True):
     waited_s: float = 0.0
 
 
+class ClientActed(Message, frozen=True, kw_only=True):
+    """Gateway to its Node: a client has made these changes. Each is a phrase, with the fields of its event."""
+
+    kind: str
+    user: str
+    host: str
+    client_id: str
+    changes: list[tuple[str, dict[str, str]]]
+
+
 class DescribeLimits(Message, frozen=True, kw_only=True):
     """Gateway to its Node: tell which limits block clients, and the other warnings for health."""
 
@@ -103,6 +113,7 @@ AnyMonitorMessage = (
     | SearchLog
     | LogSearched
     | LimitReached
+    | ClientActed
     | DescribeLimits
     | LimitsDescribed
 )

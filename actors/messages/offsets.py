@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from logeion.admin_api.refusals import Refusal
 from logeion.admin_api.shapes import ProducerList
+from logeion.findings.finding import Finding
 from logeion.progress.facts import Bounds, Fetch, Member
 from logeion.progress.verdict import History
 
@@ -104,7 +106,7 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     """Node to the Node of another host, or to a worker or Gateway: send the figures of the logs that you lead.
 
     ``clients`` asks instead for the clients' traffic, and for the leaders that could take records. ``own`` also asks a
-    process for its followers and usage. ``warnings`` asks a worker only for its warnings for health.
+    process for its followers and usage. ``warnings`` asks a worker or Node only for its own ``findings``.
     ``producers_of`` asks instead for the recent producers of this topic id.
     """
 
@@ -112,6 +114,8 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     own: bool = False
     warnings: bool = False
     producers_of: str = ""
+    # Asks instead for the refused clients.
+    refusals: bool = False
     # Asks instead for the consumers' fetches in ``topics``, and for the recent ones below the logs' starts.
     gaps: bool = False
     # Nobody looks: no log is opened, and no cold read is waited for.
@@ -218,7 +222,7 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
 
     logs: list[LogEnds]
     closed: list[str] = []
-    warnings: list[str] = []
+    findings: list[Finding] = []
     traffic: dict[str, Traffic] = {}
     connections: dict[str, int] = {}
     usage: Usage | None = None
@@ -233,6 +237,7 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     throttled: int = 0
     # None from a release that does not know ``producers_of``.
     producers: ProducerList | None = None
+    refusals: list[Refusal] = []
     disk_full: bool = False
     timestamps: list[tuple[tuple[str, int, int], int]] = []
     gaps: list[FetchGap] = []

@@ -110,7 +110,7 @@ class Advanced(Message, frozen=True, kw_only=True):
     """Partition to Gateway: the log's state. The high watermark lies in segment ``segment`` at byte ``position``.
 
     ``epoch_start`` is the first offset of this leader epoch. Until the high watermark has reached it, the "latest"
-    offset is unknown.
+    offset is unknown. A compaction moves batches without a new state, so only ``LogView`` may trust a position.
 
     A transaction may hold the last stable offset below the high watermark. Then ``unstable_from`` is that offset, and
     lies in ``stable_segment`` at ``stable_position``. ``last_abort`` is the offset of the newest abort marker.

@@ -35,7 +35,8 @@ class Slice(Message, frozen=True, kw_only=True):
     reported that it serves. ``report_end``: the Controller waits for this replica's ``LogReport``. ``report_loss``:
     the Controller must hear of it before this replica cuts committed records. ``epoch_gap``: see ``PartitionChanged``.
     ``journal``: the log may use its worker's journal. ``tier_id`` is empty unless the topic is tiered.
-    ``adding``: a reassignment is adding this replica.
+    ``adding``: a reassignment is adding this replica. ``stopping``: the replicas whose nodes are shutting down, and are
+    not fenced.
     """
 
     topic_id: str
@@ -57,6 +58,7 @@ class Slice(Message, frozen=True, kw_only=True):
     journal: bool = False
     tier_id: str = ""
     adding: bool = False
+    stopping: tuple[int, ...] = ()
 
 
 class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -167,7 +167,7 @@ class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
     The resource ``quorum`` is not for clients: it holds the ``address`` (HOST:PORT) of each voter, by the voter's id. A
     release that does not know ``quorum`` keeps the record and ignores it, so it needs no level of metadata.version.
     The same holds for ``loss``, ``history`` and ``safety``: see the modules of these names in ``controller/``.
-    It also holds for ``unreachable``: see ``reach``.
+    It also holds for ``unreachable``: see ``reach``. And for ``mute``: see ``logeion.findings.mutes``.
     """
 
     resource: str

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import deque
 from functools import partial
@@ -31,7 +30,6 @@ from ..runtime.output.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
 from ..settings.addresses import advertised_host_port, parse_address
-from ..settings.container import list_security_warnings
 from ..settings.resources import LOGGER
 from ..storage import identity
 from .chaos.injector import Injector
@@ -41,6 +39,7 @@ from .cut_off import CutOffWatch
 from .disk import clean_shutdown
 from .disk.sweeper import Sweeper
 from .disk.watch import DiskWatch
+from .findings.local import LocalFindings
 from .http.access import create_guard_and_save_tokens
 from .http.server import AdminPort
 from .http.view import NodeView
@@ -129,7 +128,6 @@ class NodeShell(Shell):
         self._drains = count(1)
         self._serves_http = False
         self._blocking_limits = BlockingLimits(spec.node)
-        self._certificates = CertificateWatch(self.system, self.config, spec.node)
         self._cpu = CpuWatch(spec.node, self._list_serving_pids)
         self._log_limit = LogLimit(self.loop.time)
         self._sweeper = Sweeper(self.system, self.data_dir, self._post_event)
@@ -142,6 +140,9 @@ class NodeShell(Shell):
         session_s = self.config.heartbeat_and_session_s()[1]
         self.reach: ReachWatch = ReachWatch(self.system, self.machine.state, session_s, self._post_event)
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes, self.reach.problems)
+        certificates = CertificateWatch(self.system, self.config, spec.node)
+        self._findings = LocalFindings(self.monitor, self.config, certificates, self._blocking_limits, self._cpu)
+        self.monitor.offsets.find_locally = self._findings.gather_findings
         self.repairs: Repairs = Repairs(self, self.monitor, self._post_event)
         self._inspector = Inspector(self, self.machine, self._lanes)
         self._injector = Injector(self, self.machine, self._inspector, self.repairs)
@@ -182,9 +183,10 @@ class NodeShell(Shell):
         return admin
 
     def start_sampling(self) -> None:
-        """Sample the figures of the console's charts, also while no console is open, and the use of the CPU."""
+        """Sample the figures of the console's charts, also while no console is open, and the use of CPU and disk."""
         self.spawn(keep_history(self.monitor))
         self.spawn(self._cpu.watch(self.loop))
+        self.spawn(self._findings.watch_disk())
 
     def _list_serving_pids(self) -> list[int]:
         peers = (lane.peer for lane in self._lanes.values() if self._ready)
@@ -481,6 +483,10 @@ class NodeShell(Shell):
     def _on_jobs_deleted(self, lane: Lane, request: int, message: m.JobsDeleted) -> None:
         self.monitor.chronicle.on_jobs_deleted(message)
 
+    @handles(m.ClientActed)
+    def _on_client_acted(self, lane: Lane, request: int, message: m.ClientActed) -> None:
+        self.monitor.chronicle.record_client_action(message)
+
     @handles(m.LimitReached)
     def _on_limit_reached(self, lane: Lane, request: int, message: m.LimitReached) -> None:
         self._record_limit_report(message)
@@ -492,17 +498,10 @@ class NodeShell(Shell):
 
     @handles(m.DescribeLimits)
     async def _describe_limits(self, lane: Lane, request: int, message: m.DescribeLimits) -> m.Message:
-        certificates, workers = await asyncio.gather(
-            self._certificates.expiry_warnings(),
-            self.monitor.offsets.query_processes("worker", m.DescribeLogs(warnings=True)),
-        )
-        of_workers = [text for answer in workers.values() for text in answer.warnings]
-        of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
-        of_node += self._cpu.warnings
-        disk_full = any(answer.disk_full for answer in workers.values())
-        return m.LimitsDescribed(
-            warnings=of_node + certificates + of_workers, disk_full=disk_full, unreachable=self.reach.problems()
-        )
+        found = await self._findings.gather_warnings()
+        # Health looks for hanging transactions by itself.
+        warnings = [finding.detail for finding in found.findings if finding.kind != "transaction_hangs"]
+        return m.LimitsDescribed(warnings=warnings, disk_full=found.disk_full, unreachable=self.reach.problems())
 
     @handles(m.ErrorLogged)
     def _on_error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:

@@ -14,7 +14,7 @@ Sends:
 
 - to followers whose fetch waits for records: ``Watermark``, ``FetchStands``;
 - to Gateways: ``Advanced``, ``WatchEnded``, ``VerifyTransaction``, ``HoldAppends``, ``ResumeAppends``;
-- to Node: ``AlterPartition`` (an ISR proposal for the controller), ``DiskFull``;
+- to Node: ``AlterPartition`` (an ISR proposal for the controller), ``DiskFull``, ``StateChanged``;
 - to the schema registry: ``JudgeSchemas``, ``CheckPayloads``;
 - to Tiering: ``SearchRemote``, and the messages of ``storage.upkeep``.
 
@@ -152,6 +152,7 @@ class PartitionShell(LogShell[LeaderService]):
                 early=early,
                 on_full=self._report_disk_full,
                 topic=spec.topic,
+                on_resigned=self.report_handover_done,
             )
         )
         assert self.serving is not None

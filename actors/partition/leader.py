@@ -101,7 +101,8 @@ class LeaderService:
     the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process share. Raises
     ``StorageError``. ``early`` has listened at the path already; its messages come by ``adopt_early_messages``.
     ``on_full`` is called for each batch that finds no room on the disk, if all followers in the ISR have room.
-    ``topic`` is the name from which the subjects of schemas are made.
+    ``topic`` is the name from which the subjects of schemas are made. ``on_resigned`` is called when the followers need
+    this leader no more, and for each slice after that.
     """
 
     def __init__(
@@ -119,6 +120,7 @@ class LeaderService:
         early: EarlyMessages | None = None,
         on_full: Callable[[], object] = lambda: None,
         topic: str = "",
+        on_resigned: Callable[[], object] = lambda: None,
     ) -> None:
         assert hello.epoch is not None
         loop = system.loop
@@ -133,6 +135,7 @@ class LeaderService:
         self._now_ms = system.now_ms
         self._fatal = fatal
         self._propose = propose
+        self._on_resigned = on_resigned
         self._mail: list[Mail] = []
         # None until the first batch is posted.
         self._plan_drain: Callable[[], object] | None = None
@@ -450,6 +453,8 @@ class LeaderService:
 
     def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
+        if self.machine.progress.resigned:
+            self._on_resigned()
         self._run_effects(self.machine.on_slice_changed(slice, self._time()))
         self._attach_remote_tier()
 
@@ -539,6 +544,7 @@ class LeaderService:
             case Resigned():
                 log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
                 self.upkeep.disconnect_from_tiering()
+                self._on_resigned()
             case _:
                 assert_never(effect)
 

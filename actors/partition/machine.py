@@ -29,6 +29,7 @@ The rules, which docs/internals/replication.md explains under "The leader":
 * each lane has at most one waiting ``Watch``, which gets the newest state when the watermark passes its offset;
 * a writer that opens a session fences its older incarnations: their appends are refused from then on
   (docs/design/groups.md#one-writer-for-each-group);
+* after a planned move the leader refuses appends, but resigns only when its in-sync followers have its whole log;
 * followers: see ``progress``.
 """
 
@@ -43,6 +44,7 @@ from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 
 from ..messages import Advanced, Appended, FetchLog, LogTrimmed, PartitionAltered, Persisted, Slice, WriterOpened
+from ..storage.planned_moves import handover_followers
 from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, make_refusal
 from .progress import CHECK_S, FollowerTracker, Offsets
 
@@ -109,6 +111,9 @@ class Machine:
         self.durable: bool = durable
         self.progress: FollowerTracker = FollowerTracker(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
         self._syncing = False
+        # Whether a newer leader epoch is known. After a planned move the leader goes on serving ``_successors``.
+        self._is_replaced = False
+        self._successors: list[int] | None = None
         # Appends with acks=all wait for the high watermark, and those with acks=1 for the leader's durable end. Both
         # lists are ordered by end.
         self._committing: list[_Waiter] = []
@@ -185,7 +190,7 @@ class Machine:
         return effects
 
     def _append_rejection_error(self, item: Mail) -> errors.KafkaError | None:
-        if item.epoch != self.epoch or self.progress.resigned:
+        if item.epoch != self.epoch or self._is_replaced:
             return self.leader_epoch_error(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
             return _fenced_writer_error(item.writer, item.incarnation)
@@ -268,6 +273,8 @@ class Machine:
         if self.needs_sync:
             self._request_sync(effects)
         self._commit_and_acknowledge(effects, now)
+        if self._successors is not None:
+            self._continue_handover(effects, now)
         return effects
 
     @property
@@ -292,6 +299,8 @@ class Machine:
         if (follower := self.progress.on_follower_fetch(effects, lane, fetch, now)) is not None:
             self._commit_and_acknowledge(effects, now)
             self.progress.serve_fetch(effects, follower, fetch, now)
+        if self._successors is not None:
+            self._continue_handover(effects, now)
         return effects
 
     def on_follower_persisted(self, lane: Hashable, message: Persisted, now: float) -> list[Effect]:
@@ -299,6 +308,8 @@ class Machine:
         effects: list[Effect] = []
         if self.progress.on_follower_persisted(effects, lane, message, now):
             self._commit_and_acknowledge(effects, now)
+        if self._successors is not None:
+            self._continue_handover(effects, now)
         return effects
 
     def on_slice_changed(self, slice: Slice, now: float) -> list[Effect]:
@@ -307,7 +318,7 @@ class Machine:
         if self.progress.resigned or slice.applied < self.progress.slice.applied or slice.leader_epoch < self.epoch:
             return effects
         if slice.leader_epoch > self.epoch or slice.leader != self.progress.node:
-            return self._resign()
+            return self._hand_over(handover_followers(self.progress.node, slice), now)
         self.progress.on_slice_changed(effects, slice, now)
         self._on_isr_changed(effects, now)
         return effects
@@ -319,7 +330,7 @@ class Machine:
             return effects
         if isinstance(result, PartitionAltered) and result.leader_epoch > self.epoch:
             # The change has cost us the leadership; the slice that says so is on its way.
-            return self._resign()
+            return self._hand_over(result.isr, now)
         self.progress.on_isr_response(number, result, now)
         self._on_isr_changed(effects, now)
         return effects
@@ -392,7 +403,9 @@ class Machine:
             self._close_writer_sessions(lane)
         if self.progress.followers:
             self.progress.on_lane_closed(lane, now)
-        return []
+        effects: list[Effect] = []
+        self._continue_handover(effects, now)
+        return effects
 
     def log_state(self, segment: int, position: int) -> Advanced:
         """The state for gateways; the watermark lies at ``position`` of the segment named by ``segment``."""
@@ -409,7 +422,7 @@ class Machine:
 
     def leader_epoch_error(self, epoch: int) -> errors.KafkaError | None:
         """The error for a request in this epoch; None if this leader has that epoch and still leads."""
-        if self.progress.resigned:
+        if self._is_replaced:
             return errors.NotLeaderOrFollowerError(f"this leader of epoch {self.epoch} has resigned")
         if epoch == self.epoch:
             return None
@@ -526,9 +539,24 @@ class Machine:
             else:
                 effects.append(Answer(waiter.ticket, waiter.answer))
 
-    def _resign(self) -> list[Effect]:
-        """Disconnect the followers, and refuse all waiting requests."""
+    def _hand_over(self, successors: list[int], now: float) -> list[Effect]:
+        """Refuse new requests, and resign when these replicas have the whole log (H1). Node limits that wait."""
+        self._is_replaced, self._successors = True, successors
         effects: list[Effect] = []
+        self._continue_handover(effects, now)
+        return effects
+
+    def _continue_handover(self, effects: list[Effect], now: float) -> None:
+        successors = self._successors
+        if successors is None or not self.progress.release_complete_followers(effects, successors, now):
+            return
+        # The followers may be faster than this leader's own sync, which lets it acknowledge the last batches.
+        if not (successors and self._syncing):
+            self._resign(effects)
+
+    def _resign(self, effects: list[Effect]) -> None:
+        """Disconnect the followers, and refuse all waiting requests."""
+        self._successors = None
         self.progress.resign(effects)
         error = self.leader_epoch_error(self.epoch)
         assert error is not None
@@ -539,7 +567,6 @@ class Machine:
         effects.extend(Answer(ticket, answer) for ticket, _offset in self._watches.values())
         self._watches.clear()
         effects.append(Resigned())
-        return effects
 
 
 def _insert_waiter_by_offset(waiters: list[_Waiter], waiter: _Waiter) -> None:

@@ -480,10 +480,30 @@ class FollowerTracker:
         self.resigned = True
         self.deadline = None
         for follower in self.followers.values():
-            if follower.lane is not None:
-                effects.append(Tell(follower.lane, self._fetch_response_header(code=NotLeaderOrFollowerError.code)))
-                effects.append(Drop(follower.lane, f"the leader of epoch {self.epoch} has resigned"))
+            self._disconnect_follower(effects, follower)
         self.followers.clear()
+
+    def release_complete_followers(self, effects: list[Effect], nodes: list[int], now: float) -> bool:
+        """Disconnect each of these followers once it has the whole log (H1). Returns whether none is awaited any more.
+
+        A follower whose lane has closed is not awaited: it has failed, or runs a release that knows no handover.
+        """
+        end, is_done = self._offsets.end, True
+        for node in nodes:
+            follower = self.followers.get(node)
+            if follower is None:
+                continue
+            if follower.end >= end or follower.lost:
+                self._disconnect_follower(effects, follower)
+                follower.on_disconnected(end, now)
+            elif follower.lane is not None or follower.incarnation < 0:
+                is_done = False
+        return is_done or self._offsets.high_watermark >= end
+
+    def _disconnect_follower(self, effects: list[Effect], follower: Follower) -> None:
+        if follower.lane is not None:
+            effects.append(Tell(follower.lane, self._fetch_response_header(code=NotLeaderOrFollowerError.code)))
+            effects.append(Drop(follower.lane, f"the leader of epoch {self.epoch} has resigned"))
 
     # Time -----------------------------------------------------------------------------------------------------------
 

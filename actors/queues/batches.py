@@ -164,7 +164,12 @@ class Batches(Component):
         held = self._committed and state.unstable_from >= 0
         segment, position = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
         piece = self._view.locate_batches(
-            offset, size, end_segment=segment, end_position=position, log_start=state.log_start
+            offset,
+            size,
+            end_offset=self.readable_end,
+            end_segment=segment,
+            end_position=position,
+            log_start=state.log_start,
         )
         if piece is None:
             self._view.check_gap_is_from_compaction(offset, self.readable_end)
@@ -252,7 +257,9 @@ class Batches(Component):
     async def _locate_batch_range(self, offset: int) -> ByteRange | None:
         while (state := self.state).log_start <= offset:
             if offset >= state.local_start:
-                return self._view.locate_batches(offset, 1, end_segment=state.segment, end_position=state.position)
+                return self._view.locate_batches(
+                    offset, 1, end_offset=state.high_watermark, end_segment=state.segment, end_position=state.position
+                )
             if found := self._remote.read_slice(offset, sys.maxsize, 1, False):
                 return found.piece
             self._downloaded.clear()

@@ -273,7 +273,7 @@ class Writer(RegistrySession):
         offset, start = max(offset, state.log_start), state.log_start
         found = None
         if offset < state.high_watermark:
-            end = {"end_segment": state.segment, "end_position": state.position}
+            end = {"end_offset": state.high_watermark, "end_segment": state.segment, "end_position": state.position}
             found = self._view.locate_batches(offset, PAGE_BYTES, log_start=start, **end)
         if found is None:
             return m.SchemasRead(records=[], next_offset=max(offset, state.high_watermark))

@@ -19,6 +19,7 @@ messages and does the I/O. ``machine`` decides, and explains how a follower trun
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from ..lanes.lane import Lane, OnClosed, OnMessage, socket_path
@@ -30,6 +31,9 @@ from ..storage import identity
 from ..storage.shell import LogShell, Shared
 from .finder import Finder, socket_name
 from .follower import FollowerService
+
+# How often a follower that is to stop looks whether its handover is over.
+LOOK_S = 0.005
 
 
 class ReplicaShell(LogShell[FollowerService]):
@@ -61,14 +65,23 @@ class ReplicaShell(LogShell[FollowerService]):
                 report=self.send_to_node,
                 syncs=self.syncs,
                 internal=spec.topic in INTERNAL_TOPICS,
+                on_elected=self.report_handover_done,
             )
         )
+
+    async def stop(self) -> None:
+        """Finish a handover first: when a whole cluster stops, any follower may be the next leader."""
+        while self.serving is not None and self.serving.machine.next_slice is not None:
+            await asyncio.sleep(LOOK_S)
+        await super().stop()
 
     async def _dial_leader(self, host: str, port: int, *, on_message: OnMessage, on_closed: OnClosed) -> Lane:
         assert self.serving is not None
         slice = self.serving.machine.slice
         leader = WantedLeader(slice.topic_id, slice.partition, slice.leader_epoch)
-        if self.finder is None:
+        if self.finder is None or self.serving.machine.next_slice is not None:
+            # The finder does not name a leader that is replaced. If that leader has ended, the cluster port holds this
+            # dial for longer than the handover lasts (H2).
             return await self.system.dial_host(
                 host, port, socket_name(leader), on_message=on_message, on_closed=on_closed
             )

@@ -51,6 +51,7 @@ from .machine import (
     Dial,
     Effect,
     Fetch,
+    HandedOver,
     Hangup,
     ReplicaMachine,
     Report,
@@ -88,7 +89,8 @@ class FollowerService:
     """Follows the partition's leader, and answers requests for the log's metrics.
 
     ``fatal`` is told the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process
-    share. The log of an ``internal`` topic may use more of a full disk.
+    share. The log of an ``internal`` topic may use more of a full disk. ``on_elected`` is called when this replica is
+    to lead, and needs nothing more from the old leader.
     """
 
     def __init__(
@@ -106,6 +108,7 @@ class FollowerService:
         report: Callable[[LogReport], object],
         syncs: SharedSyncs,
         internal: bool = False,
+        on_elected: Callable[[], object] = lambda: None,
     ) -> None:
         loop = system.loop
         self.loop: asyncio.AbstractEventLoop = loop
@@ -116,6 +119,7 @@ class FollowerService:
         self._fatal = fatal
         self._dial = dial
         self._report = report
+        self._on_elected = on_elected
         self._lane: Lane | None = None
         self._dialling: asyncio.Task[None] | None = None
         self._dialled = 0
@@ -209,7 +213,13 @@ class FollowerService:
     def on_slice_changed(self, slice: Slice) -> None:
         """Take over the partition's new state in the metadata log."""
         self._run_effects(self.machine.on_slice_changed(slice, self._time()))
-        self._connect_to_tiering()
+        self._on_slice_adopted()
+
+    def _on_slice_adopted(self) -> None:
+        if self.machine.slice.leader == self.machine.node:
+            self._on_elected()
+        else:
+            self._connect_to_tiering()
 
     def _connect_to_tiering(self) -> None:
         if not self._closed:
@@ -328,8 +338,10 @@ class FollowerService:
         else:
             self._run_rare_effect(effect)
 
-    def _run_rare_effect(self, effect: LogReport | Trim | Truncate | Reset | Skip | Dial | Hangup) -> None:
+    def _run_rare_effect(self, effect: LogReport | Trim | Truncate | Reset | Skip | Dial | Hangup | HandedOver) -> None:
         match effect:
+            case HandedOver():
+                self._on_slice_adopted()
             case LogReport():
                 self._report(effect)
             case Trim(offset=offset):

@@ -27,6 +27,7 @@ The rules (F1 to F9 and F11 of docs/internals/replication.md):
 - A compacted log begins anew if it may have missed tombstones: it is left from an earlier assignment, or the leader
   has changed during its first copy.
 - The watermark is the leader's, capped by this log's end, and falls only by a truncation.
+- After a planned move an in-sync follower fetches from the old leader until that leader closes the lane (H2).
 - With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
   the end that the last start had acknowledged.
 """
@@ -44,6 +45,7 @@ from ..backoff import backoff_delay_s
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
 from ..metadata.image import LogEnd
 from ..metadata.leaps import is_before_recovery
+from ..storage.planned_moves import HANDOVER_S, handover_followers
 
 # The pause between two dials, and before a refused fetch is repeated. The pause is REDIAL_S for the first second, in
 # which a leader should come up on a live host. Then the pause doubles each time, up to REDIAL_MAX_S.
@@ -171,7 +173,14 @@ class Report:
         self.message = message
 
 
-Effect = Dial | Hangup | Fetch | Append | Truncate | Reset | Skip | Sync | Commit | Trim | Report | LogReport
+@dataclass
+class HandedOver:
+    """The handover is over, and ``ReplicaMachine.slice`` is the newest slice."""
+
+
+Effect = (
+    Dial | Hangup | Fetch | Append | Truncate | Reset | Skip | Sync | Commit | Trim | Report | LogReport | HandedOver
+)
 
 
 class ReplicaMachine:
@@ -246,6 +255,11 @@ class ReplicaMachine:
         self._last_truncation: tuple[int, int] = (-1, -1)
         # When a throttled follower may fetch again.
         self._throttled_until = 0.0
+        # During a handover: the newest slice, and when it replaces ``slice`` at the latest.
+        self.next_slice: Slice | None = None
+        self._handover_by: float | None = None
+        # The epoch of the last leader that this follower has reached.
+        self._connected_epoch = -1
 
     @property
     def durable_end(self) -> int:
@@ -255,7 +269,8 @@ class ReplicaMachine:
     @property
     def deadline(self) -> float | None:
         """When ``on_timer`` is to be called, at the latest; None: nothing is awaited."""
-        return _earlier_deadline(_earlier_deadline(self._redial_at, self._fetch_at), self._answer_by)
+        due = _earlier_deadline(_earlier_deadline(self._redial_at, self._fetch_at), self._answer_by)
+        return due if self._handover_by is None else _earlier_deadline(due, self._handover_by)
 
     # Whom to follow -------------------------------------------------------------------------------------------------
 
@@ -269,11 +284,50 @@ class ReplicaMachine:
 
     def on_slice_changed(self, slice: Slice, now: float) -> list[Effect]:
         """Node tells what the metadata log says of this partition now."""
-        old = self.slice
-        if slice.leader_epoch < old.leader_epoch or slice.applied < old.applied:
+        newest = self.next_slice or self.slice
+        if slice.leader_epoch < newest.leader_epoch or slice.applied < newest.applied:
             return []
         effects: list[Effect] = []
-        before = self._leader_peer()
+        if self._awaits_old_leader(slice):
+            if self.next_slice is None:
+                self._handover_by = now + HANDOVER_S
+                if not self.connected_now:
+                    # One last attempt. An earlier dial may wait for a leader that its Node no longer names.
+                    self._disconnect(effects)
+                    self._connect_to_leader(effects, now)
+            self.next_slice = slice
+            if self._fetch_at is not None:
+                # This replica has joined the ISR, so its throttle has ended.
+                self._fetch_at = now
+        elif self.next_slice is not None:
+            self.next_slice = slice
+            self._end_handover(effects, now)
+        else:
+            self._adopt_slice(effects, slice, now)
+        return effects
+
+    def _awaits_old_leader(self, slice: Slice) -> bool:
+        """Whether to fetch the rest of the old leader's log before this slice counts (H2)."""
+        old = self.slice
+        if slice.leader_epoch == old.leader_epoch or self.node not in handover_followers(old.leader, slice):
+            return False
+        if slice.leader == old.leader:
+            # The leader starts again, because a replica is removed or because it has failed.
+            return self.connected_now and slice.replicas != old.replicas
+        if self.connected_now:
+            return True
+        # A leader that has only just started may have acknowledged records before this follower has reached it.
+        peer = self._leader_peer()
+        return self._connected_epoch != old.leader_epoch and peer is not None and peer.port != 0
+
+    def _end_handover(self, effects: list[Effect], now: float) -> None:
+        slice, self.next_slice, self._handover_by = self.next_slice, None, None
+        if slice is not None:
+            self._adopt_slice(effects, slice, now)
+            effects.append(HandedOver())
+
+    def _adopt_slice(self, effects: list[Effect], slice: Slice, now: float) -> None:
+        old, before = self.slice, self._leader_peer()
         self.slice = slice
         if slice.adding != old.adding:
             self._may_be_stale = slice.adding
@@ -288,14 +342,13 @@ class ReplicaMachine:
             self._disconnect(effects)
             self._healthy, self._reports = True, 0
             self._connect_to_leader(effects, now)
-            return effects
+            return
         if self._fetch_at is not None:
             # The throttle may have changed.
             self._fetch_at = now
         if self._fetching and slice.partition_epoch > old.partition_epoch and self.node not in slice.isr:
             # A follower outside the ISR may join again only after it has reported the new partition epoch.
             self._send_durable_end(effects)
-        return effects
 
     def on_connected(self, dial: int, now: float) -> list[Effect]:
         """The lane of this dial is open."""
@@ -303,19 +356,23 @@ class ReplicaMachine:
             return [Hangup(dial)]
         effects: list[Effect] = []
         self._dialling = False
-        self.connected_now = True
+        self.connected_now, self._connected_epoch = True, self.slice.leader_epoch
         self._fetch_if_ready(effects, now)
         return effects
 
     def on_disconnected(self, dial: int, now: float, *, host_gone: bool = False) -> list[Effect]:
         """The lane of this dial is closed, or never opened; ``host_gone``: the host could not be reached."""
+        effects: list[Effect] = []
         if dial == self.dial and (self._dialling or self.connected_now):
             self._schedule_redial(now, soon=not host_gone)
-        return []
+            self._end_handover(effects, now)
+        return effects
 
     def on_timer(self, now: float) -> list[Effect]:
         """Do what is due; to be called at ``deadline``, and harmless at any other time."""
         effects: list[Effect] = []
+        if self._handover_by is not None and self._handover_by <= now:
+            self._end_handover(effects, now)
         if self._answer_by is not None and self._answer_by <= now:
             self._reconnect(effects, now)
         if self._redial_at is not None and self._redial_at <= now:
@@ -334,6 +391,7 @@ class ReplicaMachine:
         self._answer_by = None
         effects: list[Effect] = []
         if answer.epoch != self.slice.leader_epoch:
+            self._connected_epoch = answer.epoch
             self._reconnect(effects, now)
         elif answer.code == OffsetOutOfRangeError.code:
             self._on_offset_out_of_range(effects, answer, now)
@@ -504,6 +562,7 @@ class ReplicaMachine:
         """Close the lane after an error, and dial again, a little later each time."""
         self._disconnect(effects)
         self._schedule_redial(now)
+        self._end_handover(effects, now)
 
     def _fetch_if_ready(self, effects: list[Effect], now: float) -> None:
         self._fetch_at = None
@@ -627,7 +686,7 @@ class ReplicaMachine:
     @property
     def _throttle_rate(self) -> int:
         throttle = self.slice.throttle
-        return throttle if throttle and self.node not in self.slice.isr else 0
+        return throttle if throttle and self.node not in (self.next_slice or self.slice).isr else 0
 
     def _charge_throttle(self, size: int, now: float) -> None:
         rate = self._throttle_rate

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 TRANSACTIONS_TOPIC = "__transaction_state"
+# A transaction hangs once it has had no batch for this much longer than the longest timeout, as in Kafka.
+LATE_PADDING_MS = 300_000
 
 # Kafka's names of the states, in the order of their numbers in the log. No record has the last two.
 STATE_NAMES = (

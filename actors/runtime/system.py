@@ -16,7 +16,7 @@ from logeion.host import activity, parent_start_time, set_process_title
 from logeion.log.disk.files import Files
 from logeion.tiering.stores import ObjectStore
 
-from ..lanes import cluster_port
+from ..lanes import cluster_port, lookups
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.handshake import derive_generation_key
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, open_lane_on_socket, run_as_actor
@@ -64,6 +64,8 @@ class System:
         files = LargeFiles()
         files.data_dir = config.node.data_dir if config else None
         self.files: Files = files
+        if config is not None and config.cluster.voters:
+            lookups.known_hosts.folder = Path(config.node.data_dir, "run")
         self.chance: random.Random = _random
         # The actors of a worker share one.
         self.disk_space: DiskSpace = DiskSpace()
@@ -130,6 +132,11 @@ class System:
     async def can_reach_host(self, host: str, port: int) -> bool:
         """Whether the network to this cluster port works, whatever the processes of that host do."""
         return await cluster_port.is_host_reachable(self.loop, host, port)
+
+    def learn_voter_addresses(self) -> None:
+        """Look up the voters' names in the background. Voters dial each other only on need, which may be too late."""
+        for host, _ in self._config.voter_addresses().values():
+            lookups.learn_addresses(host)
 
     # The rest
 

@@ -286,3 +286,9 @@ TABLES: dict[str, dict[str, TopicConfig]] = {
     GROUP: GROUP_CONFIGS,
     CLIENT_METRICS: CLIENT_METRICS_CONFIGS,
 }
+
+
+def format_setting_change(before: str | None, after: str | None) -> str:
+    """The words of an event. No setting that clients can change is a secret."""
+    old, new = ("its default" if value is None else repr(value) for value in (before, after))
+    return f"from {old} to {new}"

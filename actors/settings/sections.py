@@ -151,6 +151,9 @@ class GatewaySection(Section, frozen=True, kw_only=True):
     failover_wait_ms: Milliseconds = 3_000
     """How long a produce request waits for a partition's next leader before the client is told to retry; at most a
     third of the request's timeout. 0: the client is told at once."""
+    librdkafka_failover: bool = True
+    """Whether clients that are built on librdkafka, such as confluent-kafka, are helped past a lost node. Their
+    connections are closed once when another host falls silent, and their metadata lists a lost node for 15 s more."""
 
 
 class LimitsSection(Section, frozen=True, kw_only=True):

@@ -29,6 +29,7 @@ from ..runtime.specs import FollowerSpec, LeaderSpec
 from ..runtime.system import System
 from .commits import Commits
 from .open_logs import OpenLogs
+from .planned_moves import HANDED_OVER
 from .rounds import Rounds
 from .shared_syncs import SharedSyncs
 from .single_sync import SingleSync
@@ -288,6 +289,10 @@ class LogShell(Shell, Generic[S]):
             if len(slice.replicas) > 1:
                 opened.durability.replica = (slice.topic_id, slice.partition)
                 opened.durability.ensure_held_file(opened.durable_end_offset)
+
+    def report_handover_done(self) -> None:
+        """Tell Node that a planned move needs this actor no more. If the message is lost, Node's wait times out."""
+        self.send_to_node(StateChanged(state=HANDED_OVER, epoch=self._state.epoch))
 
     async def stop(self) -> None:
         """Mark the log as cleanly closed, if it could be opened."""

@@ -133,6 +133,7 @@ class Tail:
             found = self._view.locate_batches(
                 self.read_to,
                 READ_BYTES,
+                end_offset=state.high_watermark,
                 end_segment=state.segment,
                 end_position=state.position,
                 log_start=state.log_start,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
@@ -13,19 +12,17 @@ from logeion.log.reading.lookup import timestamp_at_offset
 from logeion.log.reading.records_end import MayRead
 from logeion.wire.errors import StorageError
 
-from ..group_index.actor import IndexShell
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
 from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.process.usage import process_usage
 from ..runtime.resident import Resident
-from ..storage.room import Room, format_cure
+from ..storage.room import Room
 from ..storage.shell import LogShell
+from .log_findings import find_log_problems
 
 # How long one question may search for the ends of records. The other logs have their turn at the next question.
 SEARCH_S = 0.01
-# The most partitions that a worker names in its warnings.
-NAMED_MAX = 10
 
 
 def describe_logs(
@@ -33,7 +30,7 @@ def describe_logs(
 ) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
     if asked.warnings:
-        return LogsDescribed(logs=[], warnings=_collect_warnings(residents), disk_full=_check_disk_space(residents)[0])
+        return LogsDescribed(logs=[], findings=find_log_problems(residents), disk_full=_check_disk_space(residents)[0])
     if asked.clients:
         disk_full, exhausted = _check_disk_space(residents)
         return LogsDescribed(
@@ -117,49 +114,6 @@ def _find_timestamps(
                 yield place, -1  # readers and the scrubber report damage
             if time.monotonic() > deadline:
                 return
-
-
-def _collect_warnings(residents: Collection[Resident]) -> list[str]:
-    """The warnings of leaders' retention, of compaction and of group indexes. A log at rest has its last check's."""
-    stalls = []
-    for resident, shell in _serving_leaders(residents):
-        if (serving := shell.serving) is not None:
-            if not resident.loop.suspended and not serving.log.is_suspended:
-                serving.upkeep.check_retention_stall()
-            if serving.upkeep.stall:
-                stalls.append(serving.upkeep.stall)
-    if len(stalls) > NAMED_MAX:
-        stalls[NAMED_MAX:] = [f"future timestamps stall the retention of more partitions: {len(stalls) - NAMED_MAX:,}"]
-    surveys = (resident.shell.index.survey for resident in residents if isinstance(resident.shell, IndexShell))
-    compactions = _compaction_backlog_warnings(residents) + _full_disk_cures(residents)
-    return stalls + compactions + [survey.warning for survey in surveys if survey.warning]
-
-
-def _full_disk_cures(residents: Collection[Resident]) -> list[str]:
-    """What helps the largest compacted topics on a full disk: a shorter retention or a trim does not."""
-    sizes: Counter[str] = Counter()
-    cures: dict[str, str] = {}
-    for shell in (resident.shell for resident in residents if not resident.ending):
-        if not (isinstance(shell, LogShell) and shell.serves and shell.serving and shell.serving.log.config.compact):
-            continue
-        if not sizes and not shell.serving.upkeep.room.measure_free_space().is_low_on_space:
-            return []
-        topic, log = shell.spec.topic, shell.serving.log
-        sizes[topic] += log.size
-        if log.size and topic not in INTERNAL_TOPICS:
-            where = f"the compacted topic {topic} is on the full disk of node {shell.spec.node}"
-            cures[topic] = f"{where}: {format_cure(log.config)}"
-    return [cures[topic] for topic, _ in sizes.most_common() if topic in cures][:NAMED_MAX]
-
-
-def _compaction_backlog_warnings(residents: Collection[Resident]) -> list[str]:
-    """The compactions that cannot keep up. Each replica compacts its own log, so followers count too."""
-    shells = (resident.shell for resident in residents if not resident.ending)
-    services = (shell.serving for shell in shells if isinstance(shell, LogShell) and shell.serves)
-    found = [warning for service in services if service and (warning := service.upkeep.compaction.backlog_warning)]
-    if len(found) > NAMED_MAX:
-        found[NAMED_MAX:] = [f"compaction cannot keep up in more replicas: {len(found) - NAMED_MAX:,}"]
-    return found
 
 
 def _writable_partitions(residents: Collection[Resident], only_internal: bool) -> Iterator[tuple[str, int]]:

@@ -6,6 +6,8 @@ from typing import Literal
 
 import msgspec
 
+from .selection import Selection
+
 Level = Literal["debug", "info", "warning", "error"]
 
 
@@ -56,7 +58,7 @@ class ShownRecord(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     transaction: str = ""
 
 
-class Search(msgspec.Struct, frozen=True, kw_only=True):
+class Search(Selection, frozen=True, kw_only=True):
     """A search for up to ``limit`` records of one partition, at the offsets from ``low`` to below ``high``.
 
     ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
@@ -69,13 +71,10 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
     low: int = 0
     high: int = 2**63 - 1
     backward: bool = False
-    contains: str = ""
     limit: int = 50
     cut: int = 256
     share: float = 1.0
     whole_bytes: int = 0
-    field: str = ""
-    equals: str | None = None
     undecided_max: int = 0
 
 
@@ -84,7 +83,8 @@ class Found(msgspec.Struct, kw_only=True):
 
     ``by_field`` says that the search has obeyed ``Search.field``, which older releases do not know.
     Without ``by_text`` it has compared only raw bytes. ``undecided`` has the offsets of the records that may lack the
-    text. ``too_large`` counts such records that were left out.
+    text. ``too_large`` counts such records that were left out. Without ``by_selection`` it has ignored the key, the
+    timestamps and ``committed``.
     """
 
     low: int
@@ -96,6 +96,7 @@ class Found(msgspec.Struct, kw_only=True):
     by_text: bool = False
     undecided: list[int] = []
     too_large: int = 0
+    by_selection: bool = False
 
 
 class RecentProducer(msgspec.Struct, frozen=True, kw_only=True, gc=False):

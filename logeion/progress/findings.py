@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import math
-import shlex
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 import msgspec
+
+from logeion.findings.finding import Finding, Level, build_command_args, sort_by_urgency
 
 from .facts import Member
 from .states import ACTIVITY_RANKS, LEFT_STUCK_S
@@ -22,44 +22,6 @@ FALLING_AGE_MS = 60_000
 DEAD_SHARE = 0.25
 # The most partitions in one command.
 NAMED_MAX = 20
-
-Level = Literal["error", "warning"]
-
-
-class Finding(msgspec.Struct, frozen=True, gc=False):
-    """One problem. ``name`` is the group or queue, and ``command`` has the words that follow ``logeion``."""
-
-    kind: str
-    level: Level
-    name: str
-    title: str
-    detail: str
-    command: list[str]
-    reader: Literal["group", "queue"] = "group"
-    # The records that it concerns, and the time until they may be deleted if they are at risk.
-    records: int = 0
-    time_left_ms: int | None = None
-
-
-def sort_by_urgency(findings: Iterable[Finding]) -> list[Finding]:
-    """First the losses that can still be prevented, by their time left. Then errors and warnings, by their records."""
-
-    def rank(finding: Finding) -> tuple[float, bool, int, str]:
-        left_ms = math.inf if finding.time_left_ms is None else finding.time_left_ms
-        return left_ms, finding.level != "error", -finding.records, finding.name
-
-    return sorted(findings, key=rank)
-
-
-def format_command(words: Sequence[str], options: Sequence[str] = ()) -> str:
-    """The line for a shell, with further options."""
-    at = words.index("--") if "--" in words else len(words)
-    return shlex.join(["logeion", *words[:at], *options, *words[at:]])
-
-
-def build_command_args(verb: str, name: str, *options: str) -> list[str]:
-    """Clients choose names, and a name must not become an option."""
-    return [*verb.split(), *options, "--", name] if name.startswith("-") else [*verb.split(), name, *options]
 
 
 class _Reader(NamedTuple):
@@ -86,18 +48,21 @@ class _Reader(NamedTuple):
 
 def find_group_problems(group: str, verdicts: Sequence[Verdict], absent_ms: int, *, described: bool) -> list[Finding]:
     """The findings of a group. ``absent_ms`` stands in for the histories' figure, which release 0.4.0 lacks."""
-    reader, hot = _Reader("group", group, described), list(_find_hot_partitions(group, verdicts))
+    reader, hot = _Reader("group", group, described), dict(_find_hot_partitions(group, verdicts))
     finders = (_find_risk, _find_blocking_transaction, _find_missed_offsets, _find_skipped_records, _find_overshoot)
     found = [finding for find in finders for finding in find(reader, verdicts)]
-    causes = list(_find_standstill(reader, verdicts)) or _find_absence(reader, verdicts, absent_ms)
-    return sort_by_urgency([*found, *causes, *(hot or _find_falling_behind(reader, verdicts))])
+    found += (*_find_standstill(reader, verdicts), *_find_absence(reader, verdicts, absent_ms), *hot.values())
+    return sort_by_urgency([*found, *_find_falling_behind(reader, [row for row in verdicts if row.topic not in hot])])
 
 
-def find_queue_problems(queue: str, verdicts: Sequence[Verdict], *, described: bool) -> list[Finding]:
-    """The findings of a queue."""
+def find_queue_problems(
+    queue: str, verdicts: Sequence[Verdict], *, described: bool, has_letters: bool = False
+) -> list[Finding]:
+    """The findings of a queue. ``has_letters``: it keeps dead letters, and the viewer may read them."""
     reader = _Reader("queue", queue, described)
-    finders = (_find_risk, _find_falling_behind, _find_idle_queue, _find_lost_jobs)
-    return sort_by_urgency(finding for find in finders for finding in find(reader, verdicts))
+    finders = (_find_risk, _find_falling_behind, _find_idle_queue, _find_absence)
+    found = [finding for find in finders for finding in find(reader, verdicts)]
+    return sort_by_urgency([*found, *_find_lost_jobs(reader, verdicts, has_letters=has_letters)])
 
 
 # Harm
@@ -112,7 +77,7 @@ def _find_risk(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding
         cause = _RISK_CAUSES.get(first.progress) or _RISK_CAUSES.get(first.trend or "", "It reads too slowly")
         detail = (
             f"{limit} will delete the oldest of {_format_partitions(rows)}{age}. {cause}. {reader.format_lag(rows)} "
-            f"Raise {limit} to gain time."
+            f"Raise {limit} to gain time.{_advise_deletion(reader, verdicts, first)}"
         )
         further = build_command_args("topic config", first.topic)
         finding = reader.report("at_risk", "error", title, detail, _sum_lags(rows), further)
@@ -128,23 +93,38 @@ _RISK_CAUSES = {
 
 
 def _find_falling_behind(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
-    rows = [row for row in verdicts if row.activity == "reading" and row.history.falling_ms >= STUCK_MS]
-    rows.sort(key=lambda row: -(row.lag_ms or 0))
+    rows = sorted((row for row in verdicts if row.falling_ms >= STUCK_MS), key=lambda row: -(row.lag_ms or 0))
     if rows and (age_ms := rows[0].lag_ms or 0) >= FALLING_AGE_MS:
-        detail = (
-            f"For {format_age(rows[0].history.falling_ms)}, more has arrived in {_format_partitions(rows)} than it has "
-            f"read. {reader.format_lag(rows)} It needs more or faster {reader.consumer}s."
-        )
-        if reader.kind == "group":
-            detail += " Logeion's Python client handles many records at once with records.run(handler, concurrency=N)."
-        title = f"is {format_age(age_ms)} behind, and falls further behind"
+        title, place = f"is {format_age(age_ms)} behind, and ", _format_partitions(rows)
+        if (falling_ms := rows[0].history.falling_ms) >= STUCK_MS:
+            title += "falls further behind"
+            detail = f"For {format_age(falling_ms)}, more has arrived in {place} than it has read."
+        else:
+            title += "does not catch up"
+            needs = format_age(round(1000 * (rows[0].lag or 0) / (rows[0].history.pace or 1)))
+            detail = f"It needs {needs} for what has arrived in {place} within {format_age(age_ms)}."
+        detail += f" {reader.format_lag(rows)} {_advise_speed(reader, verdicts, rows)}"
         yield reader.report("falling_behind", "warning", title, detail, _sum_lags(rows))
 
 
+def _advise_speed(reader: _Reader, verdicts: Sequence[Verdict], behind: Sequence[Verdict]) -> str:
+    """A further consumer helps only if it can take a partition from one that is behind."""
+    if reader.kind == "queue":
+        return "It needs more or faster workers."
+    partitions = Counter(row.member for row in verdicts)
+    if any(partitions[row.member] > 1 for row in behind):
+        cure = "It needs more or faster consumers."
+    else:
+        cure = "It needs faster consumers, or more partitions: only one consumer can read a partition."
+    return f"{cure} If it uses Logeion's client, records.run(handler, concurrency=N) is faster than a loop."
+
+
 def _find_missed_offsets(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
-    if rows := [row for row in verdicts if row.history.missed or (reader.described and row.deleted_unread)]:
+    rows = [row for row in verdicts if row.history.missed or (reader.described and row.deleted_unread)]
+    if rows := [row for row in rows if not row.history.retired]:
         total = sum(max(row.history.missed, row.deleted_unread or 0) for row in rows)
         detail = f"Retention or a trim has deleted unread records of {_format_partitions(rows)}."
+        detail += _advise_deletion(reader, verdicts, rows[0])
         title, further = (
             f"has missed {_format_count(total, 'offset')}",
             build_command_args("topic config", rows[0].topic),
@@ -195,8 +175,9 @@ def _find_overshoot(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Fi
 
 
 def _list_standing(verdicts: Sequence[Verdict], *, blocked: bool) -> list[Verdict]:
-    rows = [row for row in verdicts if row.standstill_ms and (row.progress == "blocked") == blocked]
-    return sorted(rows, key=lambda row: (ACTIVITY_RANKS[row.activity], -row.standstill_ms))
+    """The worst first. One that may be harmless comes last, so the first one has the finding's level."""
+    rows = [row for row in verdicts if row.standstill_ms and row.is_stuck != blocked]
+    return sorted(rows, key=lambda row: (row.may_be_done, ACTIVITY_RANKS[row.activity], -row.standstill_ms))
 
 
 def _find_standstill(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
@@ -205,11 +186,14 @@ def _find_standstill(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[F
         record = build_command_args(
             "consume", first.topic, "-p", str(first.partition), "--from", str(first.position), "-n", "1"
         )
-        title = f"has been stuck for {format_age(max(row.standstill_ms for row in rows))}"
-        may_be_idle = first.committed is None and first.activity == "standing"
+        stood_ms = max(row.standstill_ms for row in rows if row.may_be_done == first.may_be_done)
+        title = f"has been stuck for {format_age(stood_ms)}"
         further = build_command_args("group members", reader.name) if first.history.awaited else record
         detail = f"{_explain_standstill(rows)} {_format_lag(rows)}"
-        yield reader.report("stuck", "warning" if may_be_idle else "error", title, detail, _sum_lags(rows), further)
+        if first.lag == 1 and first.committed is not None:
+            detail += " A lag of 1 usually means that the program commits its last record's offset, not the next one."
+        level: Level = "warning" if first.may_be_done else "error"
+        yield reader.report("stuck", level, title, detail, _sum_lags(rows), further)
 
 
 def _explain_standstill(rows: Sequence[Verdict]) -> str:
@@ -243,15 +227,26 @@ def _find_absence(reader: _Reader, verdicts: Sequence[Verdict], group_absent_ms:
     def get_absent_ms(row: Verdict) -> int:
         return group_absent_ms if row.history.activity is None and row.history.last_member else row.history.absent_ms
 
+    stuck = {row.topic for row in verdicts if row.is_stuck and not row.may_be_done}
     rows = [row for row in verdicts if row.lag and row.progress == "no_consumer" and get_absent_ms(row) >= STUCK_MS]
-    if not rows:
+    if not (rows := [row for row in rows if row.topic not in stuck and not row.is_stuck]):
         return []
     first, who = rows[0], reader.consumer
     others = any(row.member and row.topic != first.topic for row in verdicts)
     title = f"has had no {who}{f' of {first.topic}' * others} for {format_age(get_absent_ms(first))}"
     last = f"The last one was {_format_member(member)}. " if (member := first.history.last_member) else ""
     detail = f"Nobody reads {_format_partitions(rows)}. {last}{reader.format_lag(rows)}"
+    detail += _advise_deletion(reader, verdicts, first)
     return [reader.report(f"no_{who}", "warning", title, detail, _sum_lags(rows))]
+
+
+def _advise_deletion(reader: _Reader, verdicts: Sequence[Verdict], row: Verdict) -> str:
+    """How to end the findings of a topic that nobody will read again."""
+    if row.progress != "no_consumer":
+        return ""
+    if reader.kind == "group" and any(other.member for other in verdicts):
+        return f" If it no longer reads {row.topic}, the command 'group delete-offsets' ends this finding."
+    return f" If it is no longer used, the command '{reader.kind} delete' ends this finding."
 
 
 def _find_blocking_transaction(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
@@ -267,23 +262,24 @@ def _find_blocking_transaction(reader: _Reader, verdicts: Sequence[Verdict]) -> 
 def _find_idle_queue(reader: _Reader, verdicts: Sequence[Verdict]) -> list[Finding]:
     rows = _list_standing(verdicts, blocked=False)
     if not rows:
-        return _find_absence(reader, verdicts)
+        return []
     cause = {"failing": "Its workers keep ending", "left_stuck": "Its workers hung, and have left"}
     detail = (
         f"{cause.get(rows[0].activity, 'It has workers, but they hang or take long')}. The oldest job is at "
         f"{_format_position(rows)}. {reader.format_lag(rows)}"
     )
     title = f"has finished no job for {format_age(rows[0].standstill_ms)}"
-    return [reader.report("no_progress", "error", title, detail, _sum_lags(rows))]
+    return [reader.report("no_progress", "warning" if rows[0].may_be_done else "error", title, detail, _sum_lags(rows))]
 
 
-def _find_lost_jobs(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+def _find_lost_jobs(reader: _Reader, verdicts: Sequence[Verdict], *, has_letters: bool) -> Iterator[Finding]:
     if (share := max((row.history.dead_share or 0 for row in verdicts), default=0)) >= DEAD_SHARE:
         title = f"gives up {share:.0%} of its jobs".replace("%", " %")
-        detail = (
-            "Its workers reject them, or their attempts run out. Look at the workers' logs, or at the dead letters."
-        )
-        yield reader.report("jobs_die", "error", title, detail, _sum_lags(verdicts))
+        detail = "Its workers reject them, or their attempts run out. "
+        detail += "The dead letters have the reasons." if has_letters else "Look at the workers' logs."
+        finding = reader.report("jobs_die", "error", title, detail, _sum_lags(verdicts))
+        letters = build_command_args("queue letters", reader.name)
+        yield msgspec.structs.replace(finding, command=letters) if has_letters else finding
     if rows := [row for row in verdicts if row.history.missed]:
         yield report_deleted_jobs(reader.name, rows[0].topic, sum(row.history.missed for row in rows))
 
@@ -294,7 +290,8 @@ def report_deleted_jobs(queue: str, topic: str, count: int) -> Finding:
     return _Reader("queue", queue, False).report("deleted_jobs", "error", "has missed jobs", detail, count)
 
 
-def _find_hot_partitions(group: str, verdicts: Sequence[Verdict]) -> Iterator[Finding]:
+def _find_hot_partitions(group: str, verdicts: Sequence[Verdict]) -> Iterator[tuple[str, Finding]]:
+    """The topics that have one, each with its finding."""
     topics: dict[str, list[Verdict]] = defaultdict(list)
     for row in verdicts:
         topics[row.topic].append(row)
@@ -309,7 +306,7 @@ def _find_hot_partitions(group: str, verdicts: Sequence[Verdict]) -> Iterator[Fi
             command = build_command_args(
                 "consume", topic, "-p", str(hot.partition), "--from", "-20", "-n", "20", "--format", "%k\\n"
             )
-            yield Finding("hot_partition", "warning", group, title, detail, command, records=hot.lag or 0)
+            yield topic, Finding("hot_partition", "warning", group, title, detail, command, records=hot.lag or 0)
 
 
 def _format_member(member: Member | None) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections import deque
 
-from .facts import Past
-from .states import LEFT_STUCK_S, STUCK_S
+from .facts import Bounds, Past
+from .states import LEFT_STUCK_S, NEW_RUN_S, STUCK_S
 
 # Clients' default interval of commits.
 COMMIT_S = 5.0
@@ -18,6 +18,10 @@ SPAN_MAX_S, BEFORE_MAX_S = 14 * 86_400.0, 43_200.0
 UNKNOWN_BEFORE_S = 3600.0
 # The share of dead jobs covers this time or this number of jobs, whichever is more. Fewer deaths are no share.
 DEATHS_S, DEATHS_JOBS, DEATHS_MIN = 120.0, 100, 5
+# A partition's long waits are forgotten when none has come for this time.
+LONG_WAITS_S = 7 * 86_400.0
+# The findings of an absent reader last at least this long.
+RETIRED_S = 14 * 86_400.0
 
 
 class CommitInterval:
@@ -33,10 +37,24 @@ class CommitInterval:
         second, longest = sorted(self._waits)[-2:]
         self.usual_s = max(COMMIT_S, second, min(longest, LEFT_STUCK_S) if longest == wait_s else 0.0)
 
-    @property
-    def patience_s(self) -> float:
-        """A longer standstill is unusual."""
-        return max(STUCK_S, 1.5 * self.usual_s)
+
+class LongWaits:
+    """The same for one partition, such as a sink's quiet one. Short waits do not displace its long ones."""
+
+    __slots__ = ("_long_at", "_longest", "_second", "usual_s")
+
+    def __init__(self) -> None:
+        self._longest = self._second = self._long_at = 0.0
+        self.usual_s: float = 0.0
+
+    def add(self, wait_s: float, now: float) -> None:
+        """A commit has ended a standstill of this length."""
+        if now - self._long_at > LONG_WAITS_S:
+            self._longest = self._second = 0.0
+        if wait_s >= self._second / 2:
+            _, self._second, self._longest = sorted((self._second, self._longest, wait_s))
+            self._long_at = now
+        self.usual_s = max(self._second, min(wait_s, LEFT_STUCK_S))
 
 
 class Presence:
@@ -57,6 +75,25 @@ class Presence:
         self.has_settled: bool = past.run_s is None
         self.is_here: bool = False
         self.has_grown: bool = False
+        # The last sign of use, and the time from the first known one until then.
+        self._used_at, self._used_s = now - past.absent_s, self._span_s
+        self._was_used = past.run_s != 0
+
+    def record_use(self, now: float) -> None:
+        """A consumer is there, or the offset has moved."""
+        self._used_s += now - self._used_at if self._was_used else 0.0
+        self._used_at, self._was_used = now, True
+
+    def is_retired(self, log: Bounds, unread: int, now: float) -> bool:
+        """Whether the reader has been away for two retention times, and for longer than it had been in use.
+
+        By size, two retention times have passed when the log could not hold half of the ``unread`` offsets.
+        """
+        away_s = now - self._used_at
+        if away_s < max(RETIRED_S, self._used_s):
+            return False
+        is_unlimited = max(log.retention_ms, log.capacity) < 0
+        return is_unlimited or 0 <= 2 * log.retention_ms <= 1000 * away_s or 0 <= 2 * log.capacity <= unread
 
     def record_consumer(self, now: float, *, stayed: bool) -> None:
         """A consumer is there. ``stayed``: it has been there since the last call."""
@@ -96,8 +133,10 @@ class Presence:
         return now - max(self.seen_at, self.excused_at) if is_shown and has_run else 0.0
 
     def returns_in_s(self, now: float) -> float:
-        """The time until a job's next run is overdue; 0 if none is expected."""
-        return 0.0 if self.is_here or self.seen_at is None else max(0.0, self.seen_at + 1.1 * self.pause_s - now)
+        """The time until a job's next run is overdue; 0 if none is expected. A service's deploy is no such pause."""
+        if self.is_here or self.seen_at is None or (self.share >= 0.5 and self.pause_s < NEW_RUN_S):
+            return 0.0
+        return max(0.0, self.seen_at + 1.1 * self.pause_s - now)
 
 
 class Deaths:

@@ -22,8 +22,10 @@ WINDOW_MIN_S, WINDOW_MAX_S = 20.0, 1200.0
 NOISE = 0.05
 # A record is near its deletion in this last share of the retention, and at most for this time.
 NEAR, NEAR_MAX_MS = 0.25, 2 * 86_400_000
-# The look ahead covers at least this share of the retention time.
-AHEAD_MIN = 0.02
+# The look ahead covers at least this time, because the committed offset trails the reader.
+AHEAD_MIN_MS = 60_000
+# A reader stays behind from this age on, if its backlog takes at least this share of the time in which it has come.
+OLD_MS, SLOW = 2 * 3_600_000, 0.85
 
 
 class _Point(NamedTuple):
@@ -63,15 +65,20 @@ class Trend:
         if len(points) >= 3:
             self._judge(points[0], points[len(points) // 2], points[-1], commit_s)
 
+    def interrupt(self) -> None:
+        """The reader halts. The last result holds until there is a new one."""
+        self._points = []
+
     def _judge(self, first: _Point, middle: _Point, last: _Point, commit_s: float) -> None:
-        """The lag must grow in both halves of the window, so one burst is no trend."""
+        """The lag must grow in both halves of the window, so one burst is no trend. It must shrink over all of it."""
         older, newer = _compare_lags(first, middle, commit_s), _compare_lags(middle, last, commit_s)
         if self.direction != "falling_behind":
             self._falling_at = first.at
-        self.direction = "steady" if newer == "falling_behind" and older != newer else newer
+        before = older if newer == "falling_behind" else _compare_lags(first, last, commit_s)
+        self.direction = newer if before == newer else "steady"
         self.falling_s = last.at - self._falling_at if self.direction == "falling_behind" else 0.0
-        self.read_rate = (last.read - middle.read) / (last.at - middle.at)
-        self.arrival_rate = (last.arrived - middle.arrived) / (last.at - middle.at)
+        self.read_rate = (last.read - first.read) / (last.at - first.at)
+        self.arrival_rate = (last.arrived - first.arrived) / (last.at - first.at)
 
     def catch_up_ms(self, lag: int) -> int | None:
         """When a reader that gains will have read all."""
@@ -117,11 +124,22 @@ def outruns_retention_time(log: Bounds, position: int, left_ms: int, pace: float
 
     ``pace`` is in records a second. The lag cannot tell that: it shrinks while a reader works through one old burst.
     """
-    ahead_ms = max(left_ms, AHEAD_MIN * log.retention_ms)
-    ahead = position + int(pace * ahead_ms / 1000)
+    ahead_ms = max(left_ms, AHEAD_MIN_MS)
+    ahead = position + max(1, int(pace * ahead_ms / 1000))
     if ahead >= log.end - log.trailing:
         return True
     age_ms, ahead_age_ms = age_at(position), age_at(ahead)
     if age_ms is None or ahead_age_ms is None:
         return None
     return age_ms - ahead_age_ms > (1 + NOISE) * ahead_ms
+
+
+def stays_behind(position: int, lag: int, age_ms: int, pace: float, age_at: AgeAt) -> bool:
+    """Whether the reader is hours behind, and the newest record will wait about as long as the oldest has.
+
+    The trend cannot tell that: its window may lie between two imports. One old burst does not count, as it ends.
+    """
+    if age_ms < OLD_MS or 1000 * lag < SLOW * pace * age_ms:
+        return False
+    middle_age_ms = age_at(position + lag // 2)
+    return middle_age_ms is not None and middle_age_ms < 2 / 3 * age_ms

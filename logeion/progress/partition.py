@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from .facts import Bounds, Fetch, Gap, Member, Reading
-from .habits import CommitInterval
+from .habits import CommitInterval, LongWaits
 from .losses import Losses
 from .states import ATTEMPTS, LEFT_STUCK_S, NEW_RUN_S, STUCK_S, Activity, Event, apply_event
 
@@ -85,6 +85,9 @@ class PartitionWatch:
         self.rewound_at: float = -math.inf
         self.rewound: int = 0
         self.was_behind: bool = False
+        self.waits: LongWaits = LongWaits()
+        # The part of ``assigned_s`` in which only one record has waited.
+        self._single_s = 0.0
         # The end of the records at ``_goal_at``. A new goal is set when the reader reaches this one.
         self._goal, self._goal_at = 0, math.inf
         # The first sample with the present member, and the last one without it.
@@ -101,13 +104,26 @@ class PartitionWatch:
         return self.committed if self.began is None else self.began
 
     @property
+    def unread(self) -> int:
+        """The offsets that the reader has not got, also the deleted ones."""
+        return self.log.end - (self.position or 0) + self._deleted if self.log else 0
+
+    @property
     def _restart_offset(self) -> int | None:
         """Where the next consumer should begin."""
         return self.began if self.committed is None else self.committed
 
+    def usual_s(self, interval: CommitInterval) -> float:
+        """How long records usually wait here. A member that takes over a standstill begins that wait anew."""
+        return max(interval.usual_s, self.waits.usual_s * (2 if self.attempts > 1 else 1))
+
+    def _patience_s(self, interval: CommitInterval) -> float:
+        """A longer standstill is unusual."""
+        return max(STUCK_S, 1.5 * self.usual_s(interval))
+
     def is_behind(self, interval: CommitInterval, now: float) -> bool:
         """Whether records have lately waited twice as long for their commit as is usual."""
-        return self.lag > 0 and (self.was_behind or now - self._goal_at >= 2 * interval.usual_s)
+        return self.lag > 0 and (self.was_behind or now - self._goal_at >= 2 * self.usual_s(interval))
 
     def is_standalone(self, now: float) -> bool:
         """Whether a consumer keeps committing here without being a member."""
@@ -150,11 +166,21 @@ class PartitionWatch:
         has_stayed = self.state == "failing" and self.assigned_s >= POLL_SHARE * self._poll_s * (self.attempts - 1)
         return self._poll_s if has_stayed else 0.0
 
+    @property
+    def may_be_idle(self) -> bool:
+        """Whether a member without a commit is within its poll interval. It may be a viewer that was left open."""
+        is_new = self.committed is None and self.state in ("reading", "standing")
+        return is_new and not self._has_outlasted_poll(self._sampled_at)
+
+    def _has_outlasted_poll(self, now: float) -> bool:
+        return min(self.assigned_s, now - self._member_at) > 1.1 * self._poll_s + 2
+
     # Offsets
 
     def update_offsets(self, reading: Reading, log: Bounds, context: Context, now: float) -> Change:
         """Take over the reader's offset and the log's ends."""
-        before, earlier_log = self.position, self.log or log
+        before, earlier_commit, earlier_log = self.position, self.committed, self.log or log
+        self._single_s += now - self._sampled_at if self.lag == 1 and self.standstill_at is not None else 0.0
         if reading.jobs is None:
             missed, skipped = self._count_losses(reading, log, context, now)
         else:
@@ -163,6 +189,8 @@ class PartitionWatch:
             self.committed, self.began = reading.committed, None
         offset = log.start if self.position is None else self.position
         read = 0 if before is None and self.committed is None else offset - (log.start if before is None else before)
+        if read < 0 and earlier_commit is not None and earlier_commit < offset < log.start:
+            read = offset - earlier_commit  # a client that has jumped still commits what it had fetched before
         arrived = max(0, log.end - earlier_log.end)
         self.arrivals = self.arrivals * math.exp((self._sampled_at - now) / 60) + arrived
         self.log, self.lag = log, log.lag(offset)
@@ -185,7 +213,7 @@ class PartitionWatch:
         return self.rewound
 
     def _update_marks(self, offset: int, log: Bounds, interval: CommitInterval, now: float) -> None:
-        is_late = now - self._goal_at >= 2 * interval.usual_s
+        is_late = now - self._goal_at >= 2 * self.usual_s(interval)
         if offset >= self._goal or self._goal_at == math.inf or not self.lag:
             self.was_behind = False
             self._goal, self._goal_at = log.end - log.trailing, now if self.lag else math.inf
@@ -210,7 +238,8 @@ class PartitionWatch:
         if position is not None and self._has_nothing_fetched(reading, context.interval, now):
             first = max(position, self.read_to)
             # One offset that was deleted before the first sample may have been a marker.
-            if self.log is None and log.start - first == 1:
+            # Under a member, the last one may be a record whose own offset it has committed.
+            if log.start - first == 1 and (self.log is None or (self.assigned and not log.lag(first))):
                 self.losses.missed_to = log.start
             missed += self.losses.record_deleted(first, log.start, now)
         return missed, skipped
@@ -237,7 +266,7 @@ class PartitionWatch:
         """Whether deleted records are lost. A working consumer may have them in its memory."""
         if not self.has_consumer(now):
             return not self.is_read_by_command
-        is_idle = reading.committed == self.committed and now - self.moved_at >= interval.patience_s
+        is_idle = reading.committed == self.committed and now - self.moved_at >= self._patience_s(interval)
         return is_idle and self.is_behind(interval, now) and self.state != "not_committing"
 
     def _follow_first_fetch(self, reading: Reading, log: Bounds, context: Context, now: float) -> int:
@@ -270,6 +299,9 @@ class PartitionWatch:
         self.consumer_at = now if member or self.has_consumer(now) else self.consumer_at
         self.fetch, self._poll_s = _tell_apart(reading.fetches, member), reading.poll_s if member else self._poll_s
         self._sampled_at = now
+        if waited_s and change.read > 0 and self.state in ("reading", "standing", "paused"):
+            # A program that commits the offset of its last record seems to wait whenever its topic is quiet.
+            self.waits.add(waited_s - self._single_s if self.lag else waited_s, now)
         return waited_s if change.read > 0 else 0.0
 
     def _update_member(self, member: Member | None, sampled_at: float, now: float) -> float:
@@ -291,8 +323,8 @@ class PartitionWatch:
         """One commit alone may be an operator's reset."""
         pause_s = now - self._unassigned_commit_at
         self._unassigned_commit_at, self.is_indirect = now, members > 0
-        if pause_s < interval.patience_s or self.is_standalone(now):
-            self._standalone_until = now + max(interval.patience_s, min(1.5 * pause_s, LEFT_STUCK_S))
+        if pause_s < self._patience_s(interval) or self.is_standalone(now):
+            self._standalone_until = now + max(self._patience_s(interval), min(1.5 * pause_s, LEFT_STUCK_S))
         return pause_s if pause_s < NEW_RUN_S and not members else 0.0
 
     def expect_unassigned_commit(self, now: float) -> None:
@@ -306,7 +338,7 @@ class PartitionWatch:
         event = self._find_progress(reading, change, context, now) or self._find_cause(reading, context, now)
         self.state, ends = apply_event(self.state, event)
         if ends:
-            self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
+            self.standstill_at, self.assigned_s, self._single_s, self.attempts = None, 0.0, 0.0, 0
         if self.state == "reading" and self.standstill_at is None and (reading.member or reading.assigned):
             self.standstill_at, self.attempts = now, 1
         self._is_new_run = False
@@ -318,7 +350,7 @@ class PartitionWatch:
         if not self.lag:
             return "drained"
         if not (reading.member or self.has_consumer(now)):
-            return None
+            return "moved" if change.read > 0 and reading.jobs is None else None  # jobs also end by dying
         if change.read or not (reading.member or reading.assigned) or self._waits_its_turn(context, now):
             return "advanced"
         if self._polls_without_commits(reading, context, now):
@@ -342,8 +374,7 @@ class PartitionWatch:
     def _polls_without_commits(self, reading: Reading, context: Context, now: float) -> bool:
         """A client that hangs leaves after its poll interval. One that repeats a record fetches no further."""
         is_proven = self.state == "not_committing" and self._member_at < now
-        has_outlasted = min(self.assigned_s, now - self._member_at) > 1.1 * self._poll_s + 2
-        if self.committed is not None or not reading.assigned or not (is_proven or has_outlasted):
+        if self.committed is not None or not reading.assigned or not (is_proven or self._has_outlasted_poll(now)):
             return False
         if self.fetch is None:
             return not context.has_commits or not self.arrivals
@@ -351,7 +382,7 @@ class PartitionWatch:
 
     def _find_cause(self, reading: Reading, context: Context, now: float) -> Event:
         """The event of a standstill that goes on."""
-        patience_s = context.interval.patience_s
+        patience_s = self._patience_s(context.interval)
         is_loop = self.attempts >= ATTEMPTS and now - (self.standstill_at or 0) >= STUCK_S and not self.at_transaction
         if not (reading.member or reading.assigned):
             return self._find_departure(is_loop, patience_s if context.has_commits else 0.9 * self._poll_s)

@@ -17,6 +17,8 @@ from .verdict import History
 
 # The most members that a history names as holding up a rebalance.
 AWAITED_MAX = 3
+# A shorter halt, as in a deploy, leaves a reader its pace.
+HALT_S = NEW_RUN_S / 2
 
 
 class ReaderWatch:
@@ -89,16 +91,28 @@ class ReaderWatch:
 
     def _is_in_trend(self, partition: PartitionWatch, now: float) -> bool:
         """A deploy's short absence does not end the trend."""
-        is_read = partition.state in ("reading", "away") and now - partition.consumer_at < NEW_RUN_S / 2
+        is_read = partition.state in ("reading", "away") and now - partition.consumer_at < HALT_S
         return is_read and partition.was_behind
 
     def _update_trend(self, changes: list[Change], now: float) -> None:
         self._backlog = sum(known.lag for known in self.partitions.values() if self._is_in_trend(known, now))
-        if not self._backlog or any(change.read < 0 for change in changes):
+        if any(change.read < 0 for change in changes):
             self._trend = Trend()
+        elif not self._backlog:
+            self._halt_trend(now)
         elif changes:
             arrived, read = sum(change.arrived for change in changes), sum(change.read for change in changes)
             self._trend.add(arrived, read, now, self._interval.usual_s)
+
+    def _halt_trend(self, now: float) -> None:
+        """No backlog is read. A reader that goes on is as much at risk as before, until its new pace is known."""
+        behind = [known for known in self.partitions.values() if known.was_behind]
+        if any(now - known.moved_at < HALT_S for known in behind):
+            self._trend.interrupt()
+            return
+        self._trend = Trend()
+        if behind and self.is_regular and all(now - known.moved_at >= HALT_S for known in self.partitions.values()):
+            self._trend.read_rate = None if any(topic.returns_in_s(now) for topic in self.topics.values()) else 0.0
 
     def _update_presence(self, changes: Mapping[Key, Change], now: float) -> None:
         keys: dict[str, list[Key]] = {}
@@ -118,6 +132,8 @@ class ReaderWatch:
             presence.has_settled |= partition.assigned_s > COMMIT_S
             if partition.consumer_at == now and (change.read > 0 or not partition.is_standalone(now)):
                 presence.record_consumer(now, stayed=presence.is_here)
+            if partition.consumer_at == now or (change.read and not self._jobs):
+                presence.record_use(now)
         presence.is_here = is_here
         if not self.past.run_s and _commits_in_time(found):
             presence.excused_at = now
@@ -137,9 +153,18 @@ class ReaderWatch:
         runs = self.topics.values()
         return self.past.is_regular or any(run.is_here or run.pause_s or run.present_s >= NEW_RUN_S for run in runs)
 
+    def is_retired(self, key: Key, now: float) -> bool:
+        """Whether the reader has left this partition so long ago that its findings have ended."""
+        partition, presence = self.partitions[key], self.topics.get(key[0])
+        if partition.log is None or presence is None:
+            return False
+        return presence.is_retired(partition.log, partition.unread, now)
+
     def make_history(self, key: Key, now: float) -> History:
         """What is known of this partition's past."""
         partition, presence = self.partitions[key], self.topics[key[0]]
+        if self.is_retired(key, now):
+            return History(activity="away", read_to=partition.read_to, retired=True)
         is_finished = not partition.has_consumer(now) and partition.is_read_by_command
         stands = partition.standstill_at is not None
         unsampled_s = min(now - partition.consumer_at, 2 * COMMIT_S) if stands and partition.assigned else 0.0
@@ -150,9 +175,10 @@ class ReaderWatch:
             activity=partition.state,
             standstill_ms=_to_ms(now - (partition.standstill_at or 0)) if stands else 0,
             assigned_ms=_to_ms(assigned_s),
-            usual_ms=_to_ms(self._interval.usual_s - COMMIT_S),
+            usual_ms=_to_ms(partition.usual_s(self._interval) - COMMIT_S),
             attempts=0 if is_finished else partition.attempts,
             exceeded_poll_ms=_to_ms(partition.exceeded_poll_s),
+            may_be_idle=partition.may_be_idle,
             at_transaction=partition.at_transaction,
             last_member=partition.member,
             awaited=self._awaited[:AWAITED_MAX],
@@ -178,7 +204,7 @@ class ReaderWatch:
             history.silent_ms, history.left_ms = _to_ms(self.past.silent_s), _to_ms(now - self._left_at)
         if not history.behind:
             return
-        history.is_regular, history.returns_ms = self.is_regular, _to_ms(presence.returns_in_s(now))
+        history.is_regular = self.is_regular
         if not self._is_in_trend(partition, now):
             history.pace = None if partition.state == "reading" else 0.0
             history.trend = "falling_behind" if history.arrivals else "steady"
@@ -188,6 +214,9 @@ class ReaderWatch:
             history.catch_up_ms = trend.catch_up_ms(self._backlog)
         elif partition.state == "away":
             history.pace = 0.0
+        # The next run does not help a reader that fails, or that has just been too slow.
+        if partition.state == "away" and partition.attempts < 2 and not history.pace:
+            history.returns_ms = _to_ms(presence.returns_in_s(now))
 
 
 def _commits_in_time(found: list[tuple[PartitionWatch, Change]]) -> bool:

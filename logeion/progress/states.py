@@ -44,6 +44,7 @@ Event = Literal[
     "polled",  # a member that has never committed has outlasted its poll interval
     "unblocked",  # no open transaction holds the reader
     "began",  # a consumer has come after a long absence
+    "moved",  # the offset has moved without a consumer: by its last commit, or by a reset
     "left",  # no consumer has the partition
     "gave_up",  # the same, after a long standstill
     "waited",  # the standstill is no longer than usual
@@ -64,6 +65,7 @@ TABLE: dict[Event, tuple[Activity, bool, dict[Activity, Activity]]] = {
     "polled": ("not_committing", True, {}),
     "unblocked": ("reading", True, {}),
     "began": ("reading", True, {}),
+    "moved": ("away", True, {}),
     "left": ("away", False, {}),
     "gave_up": ("left_stuck", False, {"behind_transaction": "away", "away": "away"}),
     "waited": ("reading", False, {}),

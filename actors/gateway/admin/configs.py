@@ -29,6 +29,7 @@ from ..core.requests import (
     truncated_error_message,
 )
 from ..port.connection import Connection, Exchange
+from .authors import report_changed_settings
 from .broker_configs import broker_config_rows, cluster_default_rows
 from .config_rows import (
     VALUE_MAX,
@@ -170,7 +171,7 @@ def _parse_config_change(key: str, operation: int, value: str | None) -> m.Confi
     return m.ConfigChange(key=key, operation=OPERATIONS[operation], value=value)
 
 
-async def _alter_resource(cluster: ClusterView, request: AlterRequest, resource: Any, deadline: Deadline) -> None:
+async def _alter_resource(connection: Connection, request: AlterRequest, resource: Any, deadline: Deadline) -> None:
     """Alter one resource of the request: all of the changes or none. Raises KafkaError."""
     kind, name = resource.resource_type, resource.resource_name
     if kind not in KINDS:
@@ -187,10 +188,21 @@ async def _alter_resource(cluster: ClusterView, request: AlterRequest, resource:
     message = m.AlterConfigs(
         resource=KINDS[kind], name=name, changes=changes, validate_only=request.validate_only, replace=replace
     )
+    cluster, keys = connection.cluster, {change.key async for change in iter_yielding(changes)}
+
+    def read_values() -> dict[str, str]:
+        values = cluster.image.config_overrides(KINDS[kind], name)
+        return {key: value for key, value in values.items() if replace or key in keys}
+
+    before = read_values()
     await commit_and_wait_applied(cluster, message, m.ConfigsAltered, deadline)
+    if not request.validate_only:
+        report_changed_settings(connection, KINDS[kind], name, before, read_values())
 
 
-async def _alter_all_resources(cluster: ClusterView, request: AlterRequest) -> list[apis.AlterConfigsResourceResponse]:
+async def _alter_all_resources(
+    cluster: ClusterView, exchange: Exchange, request: AlterRequest
+) -> list[apis.AlterConfigsResourceResponse]:
     """One response for each resource; a resource listed twice is refused, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
     count = await count_in_steps((resource.resource_type, resource.resource_name) for resource in request.resources)
@@ -204,7 +216,7 @@ async def _alter_all_resources(cluster: ClusterView, request: AlterRequest) -> l
             check_request_item_limit(cluster, len(asked), "resources", max_items_per_request(cluster.config))
             if count[kind, name] > 1:
                 raise errors.InvalidRequestError("this resource is listed more than once in this request")
-            await _alter_resource(cluster, request, resource, deadline)
+            await _alter_resource(exchange.connection, request, resource, deadline)
         except errors.KafkaError as error:
             response.error_code, response.error_message = error.code, truncated_error_message(error)
     return responses
@@ -214,14 +226,14 @@ async def alter_configs(
     cluster: ClusterView, exchange: Exchange, request: apis.AlterConfigsRequest
 ) -> apis.AlterConfigsResponse:
     """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
-    return apis.AlterConfigsResponse(responses=await _alter_all_resources(cluster, request))
+    return apis.AlterConfigsResponse(responses=await _alter_all_resources(cluster, exchange, request))
 
 
 async def incremental_alter_configs(
     cluster: ClusterView, exchange: Exchange, request: apis.IncrementalAlterConfigsRequest
 ) -> apis.IncrementalAlterConfigsResponse:
     """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
-    return apis.IncrementalAlterConfigsResponse(responses=await _alter_all_resources(cluster, request))
+    return apis.IncrementalAlterConfigsResponse(responses=await _alter_all_resources(cluster, exchange, request))
 
 
 async def list_config_resources(

@@ -26,6 +26,7 @@ from ..core.requests import (
     wait_for_local_leaders,
 )
 from ..port.connection import Exchange
+from .authors import report_created_topics
 from .config_rows import VALUE_MAX, topic_config_rows
 
 _GONE = (errors.UnknownTopicOrPartitionError.code, errors.UnknownTopicIdError.code)
@@ -126,6 +127,7 @@ async def create_topics(
                     result = _existing_topic_result(cluster, result)
                 results[created.name] = _creation_result(created, result, configurations)
             if not request.validate_only:
+                report_created_topics(exchange.connection, (result.name for result in reply.results if not result.code))
                 ids = [result.topic_id async for result in iter_yielding(reply.results) if not result.code]
                 await wait_for_local_leaders(cluster, ids, deadline)
     return apis.CreateTopicsResponse(topics=list(results.values()))

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from logeion.admin_api.refusals import MISSING_TOPIC
 from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import encode_response_in_steps
 
 from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
+from ...rules.offsets_topic import OFFSETS_TOPIC
 from ...rules.topic_names import INTERNAL_TOPICS, validate_topic_name
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Permissions
 from ..core.brokers import advertised_controller_id, broker_endpoints, is_broker_alive
@@ -21,11 +26,17 @@ from ..core.requests import (
     wait_for_eligible_broker,
     wait_for_local_leaders,
 )
-from ..port.connection import Exchange
+from ..groups.routing import Groups
+from ..port.connection import Connection, Exchange
+from ..transactions.routing import Transactions
+from .authors import report_created_topics
 from .metadata_cache import MetadataCache
 
 # Requests for metadata carry no timeout; their clients wait 30 s or more.
 CREATION_S = 10.0
+
+# The internal topics that a request for their metadata creates, as in Kafka.
+COORDINATOR_TOPICS = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
 
 # The first version in which a request may name topics by id: versions 10 and 11 have the field, but it does not work.
 IDS_SINCE = 12
@@ -47,7 +58,9 @@ def _missing_topic_error_code(name: str) -> int:
 
 
 def _can_auto_create(name: str) -> bool:
-    return name not in INTERNAL_TOPICS and _missing_topic_error_code(name) == errors.UnknownTopicOrPartitionError.code
+    if name in INTERNAL_TOPICS:
+        return name in COORDINATOR_TOPICS
+    return _missing_topic_error_code(name) == errors.UnknownTopicOrPartitionError.code
 
 
 def _partition_leader_status(cluster: ClusterView, partition: PartitionChanged) -> tuple[int, int, list[int]]:
@@ -100,12 +113,12 @@ def _missing_topic_entry(asked: apis.MetadataRequestTopic, version: int) -> apis
     return apis.MetadataResponseTopic(error_code=code, name=asked.name or "")
 
 
-async def _auto_create_topics(cluster: ClusterView, names: list[str]) -> dict[str, int]:
+async def _auto_create_topics(connection: Connection, names: list[str]) -> dict[str, int]:
     """Create these topics with the default settings; returns the error codes of those that could not be created.
 
     A topic that another client has created meanwhile counts as created; its leaders are waited for too.
     """
-    deadline = Deadline(CREATION_S)
+    cluster, deadline = connection.cluster, Deadline(CREATION_S)
     failed: dict[str, int] = {}
     try:
         check_request_item_limit(cluster, len(names), "topics")
@@ -115,6 +128,7 @@ async def _auto_create_topics(cluster: ClusterView, names: list[str]) -> dict[st
     except errors.KafkaError as error:
         # For a temporary error use the code after which every client asks for metadata again.
         return dict.fromkeys(names, errors.LeaderNotAvailableError.code if error.retriable else error.code)
+    report_created_topics(connection, (result.name for result in reply.results if not result.code), automatic=True)
     async for result in iter_yielding(reply.results):
         if result.code and result.code != errors.TopicAlreadyExistsError.code:
             failed[result.name] = result.code
@@ -123,8 +137,24 @@ async def _auto_create_topics(cluster: ClusterView, names: list[str]) -> dict[st
     return failed
 
 
+async def _auto_create_internal_topic(groups: Groups, transactions: Transactions, name: str) -> dict[str, int]:
+    """``_auto_create_topics`` for a topic that FindCoordinator creates. A lag monitor may ask for it before that."""
+    try:
+        if name == TRANSACTIONS_TOPIC:
+            transactions.check_transactions_enabled()
+        await (groups if name == OFFSETS_TOPIC else transactions).get_or_create_topic(Deadline(CREATION_S))
+    except errors.KafkaError as error:
+        return {name: (errors.LeaderNotAvailableError if error.retriable else errors.UnknownTopicOrPartitionError).code}
+    return {}
+
+
 async def handle_metadata(
-    cluster: ClusterView, metadata_cache: MetadataCache, exchange: Exchange, request: apis.MetadataRequest
+    cluster: ClusterView,
+    metadata_cache: MetadataCache,
+    groups: Groups,
+    transactions: Transactions,
+    exchange: Exchange,
+    request: apis.MetadataRequest,
 ) -> list[Buffer]:
     """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
     header, rights = exchange.header, exchange.connection.rights
@@ -148,14 +178,28 @@ async def handle_metadata(
         async for name in iter_yielding(absent):
             if error := rights.authorization_error(DESCRIBE, TOPIC, name) or rights.create_authorization_error(name):
                 failed[name] = error.code
-        if len(absent) > len(failed):
-            failed |= await _auto_create_topics(
-                cluster, [name async for name in iter_yielding(absent) if name not in failed]
-            )
+        allowed = [name async for name in iter_yielding(absent) if name not in failed]
+        for name in COORDINATOR_TOPICS:
+            if name in allowed:
+                allowed.remove(name)
+                failed |= await _auto_create_internal_topic(groups, transactions, name)
+        if allowed:
+            failed |= await _auto_create_topics(exchange.connection, allowed)
+    connection, stand_ins = exchange.connection, []
+    if connection.is_librdkafka:
+        await connection.clients.librdkafka.wait_for_fencing()
+        if asked:
+            live = broker_endpoints(cluster, connection.local)
+            stand_ins = connection.clients.librdkafka.list_stand_ins(connection, live)
+        else:
+            connection.listed_brokers_at = cluster.loop.time()
     question = (
+        tuple(stand_ins),
         header.api_version,
         exchange.connection.local,
-        rights,
+        rights.principal,
+        rights.host,
+        rights.access is None,
         everything,
         tuple(asked),
         request.include_cluster_authorized_operations,
@@ -165,6 +209,7 @@ async def handle_metadata(
     if cached:
         known = metadata_cache.get(shown, question, header.correlation_id)
         if known is not None:
+            await _record_cached_refusals(cluster, exchange, asked.values())
             return known
     if everything:
         topics = [
@@ -176,6 +221,8 @@ async def handle_metadata(
             await _requested_topic_entry(cluster, topic, header.api_version, rights, failed)
             async for topic in iter_yielding(asked.values())
         ]
+        async for entry in iter_yielding(topics):
+            _record_if_missing(exchange.connection, entry)
     async for entry in iter_yielding(topics if request.include_topic_authorized_operations else ()):
         if entry.name and not entry.error_code:
             entry.topic_authorized_operations = rights.authorized_operations(TOPIC, entry.name)
@@ -185,7 +232,8 @@ async def handle_metadata(
     response = apis.MetadataResponse(
         brokers=[
             apis.MetadataResponseBroker(node_id=broker.node, host=broker.host, port=broker.port, rack=broker.rack)
-            for broker in brokers
+            # A lost node may have returned meanwhile.
+            for broker in {broker.node: broker for broker in (*stand_ins, *brokers)}.values()
         ],
         cluster_id=cluster.image.cluster_id,
         controller_id=advertised_controller_id(cluster, brokers),
@@ -198,6 +246,22 @@ async def handle_metadata(
     if cached and shown == cluster.metadata_cache_key:
         metadata_cache.put(shown, question, frame)
     return frame
+
+
+async def _record_cached_refusals(
+    cluster: ClusterView, exchange: Exchange, topics: Iterable[apis.MetadataRequestTopic]
+) -> None:
+    """Count the missing and denied topics of an answer from the cache. Making the entry of a denied one counts it."""
+    connection, version = exchange.connection, exchange.header.api_version
+    async for asked in iter_yielding(topics):
+        topic = _find_topic(cluster, asked, version)
+        if topic is None or not connection.rights.allows(DESCRIBE, TOPIC, topic.name):
+            _record_if_missing(connection, await _requested_topic_entry(cluster, asked, version, connection.rights, {}))
+
+
+def _record_if_missing(connection: Connection, entry: apis.MetadataResponseTopic) -> None:
+    if entry.error_code == errors.UnknownTopicOrPartitionError.code and entry.name:
+        connection.clients.refused.record_refusal(connection, MISSING_TOPIC, "", topic=entry.name)
 
 
 async def _hide_unreachable_leaders(

@@ -90,6 +90,7 @@ async def list_groups(
 ) -> apis.ListGroupsResponse:
     """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
     deadline, rights = Deadline(TIMEOUT_S), exchange.connection.rights
+    exchange.connection.lists_groups = True
     message = m.ListGroups()
     # With a filter, a client could learn which topics one hidden group reads.
     if not request.hidden_readers_of:

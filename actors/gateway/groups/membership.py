@@ -7,15 +7,19 @@ refused if their data would not fit into one record of the group.
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 
+from logeion.admin_api.refusals import MEMBER
 from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...messages.groups import TEXT_MAX
+from ...rules.consumer_protocol import subscribed_topics
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
 from ..core.requests import max_items_per_request
 from ..port.connection import Connection, Exchange
+from .refused_members import record_group_error, record_missing_topics
 from .routing import Groups
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -25,6 +29,8 @@ MOST_PROTOCOLS = 1_000
 # The most bytes that can be stored of one member's metadata, or of the group leader's assignments for all. The error
 # code beyond it is the one that Kafka has for a group's record that is too large.
 MOST_BYTES = 2 * 1024 * 1024
+# The most bytes of a subscription that is searched for missing topics.
+READ_BYTES = 16_384
 # The characters of the members' ids in one LeaveGroup to the Coordinator.
 LEAVING_CHARACTERS = 1024 * 1024
 
@@ -107,6 +113,9 @@ async def join_group(
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
     # A classic member may also join a group with the consumer protocol.
     report_if_group_full(cluster, request.group_id, joined.code, "groups.max_size or groups.consumer_max_size")
+    record_group_error(exchange.connection, MEMBER, request.group_id, joined.code)
+    if not joined.code:
+        record_missing_topics(exchange.connection, request.group_id, _read_subscription(message))
     return apis.JoinGroupResponse(
         error_code=joined.code,
         generation_id=joined.generation,
@@ -122,6 +131,14 @@ async def join_group(
             async for member in iter_yielding(joined.members)
         ],
     )
+
+
+def _read_subscription(join: m.JoinGroup) -> list[str]:
+    """A consumer's topics. A large subscription is not read, because that would take more than a step."""
+    if join.protocol_type == "consumer" and join.protocols and len(join.protocols[0].metadata) <= READ_BYTES:
+        with suppress(ValueError):
+            return subscribed_topics(join.protocols[0].metadata)
+    return []
 
 
 async def sync_group(
@@ -178,6 +195,7 @@ async def handle_heartbeat(
         return apis.HeartbeatResponse()
     except errors.KafkaError as error:
         return apis.HeartbeatResponse(error_code=error.code)
+    record_missing_topics(exchange.connection, request.group_id)
     return apis.HeartbeatResponse(error_code=answer.code)
 
 
@@ -289,7 +307,9 @@ async def consumer_group_heartbeat(
         return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
         report_if_group_full(cluster, request.group_id, answer.code, "groups.consumer_max_size")
+        record_group_error(exchange.connection, MEMBER, request.group_id, answer.code, answer.reason)
         return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
+    record_missing_topics(exchange.connection, request.group_id, request.subscribed_topic_names)
     return apis.ConsumerGroupHeartbeatResponse(
         member_id=answer.member_id,
         member_epoch=answer.member_epoch,

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from logeion.admin_api.refusals import COMMITS
 from logeion.wire import apis, errors
 from logeion.wire.copies import CLIENT_ID, MARK, RESTORE
 
@@ -16,6 +17,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_pieces, iter_yielding
 from ..core.requests import Deadline, map_deduplicated, max_items_per_request
 from ..port.connection import Exchange
+from .refused_members import record_group_error
 from .routing import Groups
 
 TIMEOUT_S = 10.0
@@ -60,6 +62,8 @@ class ValidOffsets:
         self._offsets: list[m.OffsetToCommit] = []
         self._rows: list[Row] = []
         self._size = 0
+        # The errors of the whole commit, and of too large metadata.
+        self.error_codes: set[int] = set()
 
     async def add_topic_offsets(
         self,
@@ -88,6 +92,7 @@ class ValidOffsets:
                 row.error_code = errors.UnknownTopicOrPartitionError.code
             elif len(metadata) > self._cluster.config.groups.offset_metadata_max_bytes:
                 row.error_code = errors.OffsetMetadataTooLargeError.code
+                self.error_codes.add(row.error_code)
             else:
                 self._rows.append(row)
                 self._size += len(metadata) + len(topic.name)
@@ -115,6 +120,8 @@ class ValidOffsets:
 
     def set_error_codes(self, code: int, codes: Sequence[int] = ()) -> None:
         """Give all valid offsets this error code. If ``code`` is 0, each offset gets its own from ``codes``."""
+        if code:
+            self.error_codes.add(code)
         for row, error_code in zip(self._rows, [code] * len(self._rows) if code else codes, strict=True):
             row.error_code = error_code
 
@@ -151,6 +158,8 @@ async def offset_commit(
         commit.set_error_codes(code, answer.codes)
     except errors.KafkaError as error:
         commit.set_error_codes(error.code)
+    for code in commit.error_codes:
+        record_group_error(exchange.connection, COMMITS, request.group_id, code)
     return response
 
 

@@ -34,7 +34,7 @@ from .connection import Clients
 from .identities import Identities
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .subjects import certificate_subject, map_subject_to_user
-from .versions import gateway_versions_response, is_from_librdkafka
+from .versions import discards_brokers, gateway_versions_response, is_from_librdkafka
 from .wrong_protocol import TLS, detect_foreign_protocol
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -64,10 +64,11 @@ class Applicant:
         self.peer: tuple[str, int] = peer
         self.connection: NewConnection = NewConnection(clients.cluster.loop, sock)
         self.principal: str = ANONYMOUS
-        # The SASL session, if the client must renew it.
-        self.session: SaslSession | None = None
+        self.sasl: SaslSession | None = None
+        self.client_id: str | None = None
         self.complaint: str = ""
         self.is_librdkafka: bool = False
+        self.discards_brokers: bool = False
         self._clients, self._cluster = clients, clients.cluster
         self._identities = identities
         self._listener = listener
@@ -134,7 +135,7 @@ class Applicant:
         self.principal = f"User:{user}"
 
     async def _run_sasl_exchange(self) -> None:
-        session = SaslSession(self._cluster, self._identities, self._listener)
+        session = self.sasl = SaslSession(self._cluster, self._identities, self._listener)
         handshake: RequestHeader | None = None
         for _ in range(REQUESTS_MAX):
             frame = await self._read_frame(GREETING_MAX if handshake is None else MESSAGE_MAX)
@@ -142,6 +143,7 @@ class Applicant:
                 await self._answer_raw_sasl_token(session, frame)
             else:
                 header = parse_header(frame)
+                self.client_id = header.client_id
                 await self.connection.write(b"".join(await self._answer_handshake_request(session, header, frame)))
                 handshake = header if header.api_key == HANDSHAKE else handshake
             self.complaint = session.bad_token
@@ -150,7 +152,7 @@ class Applicant:
                 await asyncio.sleep(REFUSAL_DELAY_S)
                 raise RefusalError(session.failure)
             if session.user:
-                self.principal, self.session = f"User:{session.user}", session if session.has_expiry else None
+                self.principal = f"User:{session.user}"
                 return
         raise RefusalError(f"the client did not authenticate itself within {REQUESTS_MAX} requests")
 
@@ -173,7 +175,7 @@ class Applicant:
             return encode_api_versions_error(header.correlation_id)
         request: Any = decode_request(header, memoryview(frame))
         if key == API_VERSIONS:
-            self.is_librdkafka = is_from_librdkafka(request)
+            self.is_librdkafka, self.discards_brokers = is_from_librdkafka(request), discards_brokers(request)
             return encode_response(header, gateway_versions_response(self._clients, header, request))
         if key == HANDSHAKE:
             return encode_response(header, session.handle_sasl_handshake(request.mechanism))

@@ -13,11 +13,13 @@ A large request is decoded, handled and encoded in steps (``pace``). The request
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Generator
 from typing import TYPE_CHECKING, Any, Final
 
+from logeion.wire.acls import Operation, ResourceType
 from logeion.wire.apis import APIS, COPY_RECORDS
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import (
@@ -31,7 +33,7 @@ from logeion.wire.codec import (
     parse_header,
 )
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
-from logeion.wire.integers import int32_at
+from logeion.wire.integers import int16_at, int32_at
 from logeion.wire.quick import QuickResponse
 
 from ...lanes.buffers import FrameOwner
@@ -43,9 +45,11 @@ from ...runtime.cluster.permissions import EVERYTHING, Permissions
 from ...settings.listeners import ANONYMOUS, Listener
 from ..core.pace import SMALL, run_generator_time_sliced, start_time_slicing
 from .client_trace import trace_client_message
+from .librdkafka import QUIET_S, LibrdkafkaFailover
 from .load import Load
 from .node_limits import NodeLimits
-from .throttle import PRODUCE, Throttle
+from .refused_clients import RefusedClients
+from .throttle import FETCH, PRODUCE, Throttle
 from .turn_end import Responder, TurnEnd
 from .wrong_protocol import detect_foreign_protocol
 
@@ -60,6 +64,11 @@ PREFIX: Final = 4
 SHORTEST: Final = 8
 # The most bytes of a request without records. Its strings and bytes are copied, but records are not.
 COPIED_MAX: Final = 16_777_216
+# The start of the complaint about an API or a version that is not served.
+UNKNOWN_VERSION: Final = "the client is too old or too new"
+
+# The first version of Produce with compact strings.
+COMPACT_PRODUCE_SINCE: Final = 9
 
 _RELEASED: Final = Frame(b"", None)
 
@@ -190,6 +199,8 @@ class Clients:
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
         self.load: Load = Load(cluster.config.memory_budget().max_in_flight_request_bytes, cluster.limit_reports)
         self.limits: NodeLimits = NodeLimits(cluster)
+        self.refused: RefusedClients = RefusedClients(cluster.loop.time)
+        self.librdkafka: LibrdkafkaFailover = LibrdkafkaFailover(cluster)
         self.failed_logins: dict[str, int] = {
             listener.effective_name: 0 for listener in cluster.config.listeners.all_listeners()
         }
@@ -226,13 +237,28 @@ class Connection(Responder):
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
         self.principal: str = principal
         self.rights: Permissions = (
-            EVERYTHING if cluster.access is None else Permissions(cluster.access, principal, peer[0])
+            EVERYTHING if cluster.access is None else Permissions(cluster.access, principal, peer[0], self._on_denied)
         )
         # The SASL session, if the client must renew it.
         self.sasl: SaslSession | None = sasl
         self.client_id: str | None = None
+        # By group: the topics that the member has subscribed to here, and that did not exist.
+        self.missing_topics: dict[str, list[str]] = {}
         # Whether the client has named librdkafka, or a binding of it, in ApiVersions.
         self.is_librdkafka: bool = False
+        # For ``librdkafka``: whether its version is 2.10 or later, and whether it has sent ListGroups and
+        # TxnOffsetCommit here.
+        self.discards_brokers: bool = False
+        self.lists_groups: bool = False
+        self.has_committed_in_transaction: bool = False
+        # The loop time of librdkafka's last request for metadata that named no topic, and so got no stand-ins.
+        self.listed_brokers_at: float = -1.0
+        # The loop time of the last response that has named stand-ins.
+        self.hinted_at: float = -1.0
+        # The loop time of the last response to a Produce of librdkafka.
+        self._acknowledged_at: float = -1.0
+        # Whether new requests are ignored (``try_hang_up``).
+        self.is_leaving: bool = False
         # Whether the last response from the disk took long to leave (``loaded_fetches``).
         self.reads_slowly: bool = False
         self.closed: bool = False
@@ -301,6 +327,35 @@ class Connection(Responder):
         self.complaint = complaint
         self.close(complaint)
 
+    def try_hang_up(self) -> bool:
+        """End the connection so that no record is lost or repeated. Call this again until it returns True.
+
+        It waits until no request but a fetch needs a response. Later ones are ignored, so the client can safely repeat
+        them. Only the sending side is closed, because records with acks=0 are read until the client closes.
+        """
+        if self.closed:
+            return True
+        now = self.cluster.loop.time()
+        # A producer with retries=0 would give up an ignored batch, so it must have stopped sending.
+        may_send = self._acknowledged_at >= 0 and (
+            now < max(self._acknowledged_at, self._stream.last_read) + QUIET_S
+            or self._waits_for_memory
+            or (self._throttle is not None and self._throttle.paused)
+        )
+        # A queue's worker would lose its locks with the connection, and its records would be delivered again.
+        if not self.is_leaving and (may_send or self.holds_locks_until > now):
+            return False
+        if self._stream.waiting or any(map(_owes_response, self._exchanges)):
+            return False
+        self.is_leaving = True
+        with contextlib.suppress(OSError):
+            # The method of a TLS socket would also end the decryption.
+            socket.socket.shutdown(self._stream.sock, socket.SHUT_WR)
+        return True
+
+    def _on_denied(self, operation: Operation, kind: ResourceType, name: str) -> None:
+        self.clients.refused.record_denial(self, operation, kind, name)
+
     def _on_client_eof(self) -> None:
         """The client has sent all. The end of this turn would come too late for the responses that are ready, and for
         a Produce with acks=0 behind them."""
@@ -309,6 +364,9 @@ class Connection(Responder):
 
     def _on_connection_lost(self, reason: str) -> None:
         self.closed = True
+        if self.rights.on_denied is not None:
+            # The cycle would keep this connection until a garbage collection.
+            self.rights = self.rights._replace(on_denied=None)
         self._load.remove_waiter(self._apply_backpressure)
         self.cluster.limit_reports.end_wait(self)
         log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
@@ -347,11 +405,14 @@ class Connection(Responder):
         try:
             header = parse_header(frame.data, PREFIX)
         except WireError as error:
-            frame.release()
             unknown = isinstance(error, UnknownApiError | UnknownVersionError)
-            self.close_with_warning(
-                f"the client is too old or too new: {error}" if unknown else f"bad request: {error}"
-            )
+            if unknown:
+                self.client_id = _peek_client_id(bytes(frame.data[PREFIX + SHORTEST : 512]))
+            frame.release()
+            self.close_with_warning(f"{UNKNOWN_VERSION}: {error}" if unknown else f"bad request: {error}")
+            return
+        if self.is_leaving and not _is_produce_without_acks(header, frame):
+            frame.release()
             return
         self.client_id = header.client_id
         if taps.on:
@@ -408,7 +469,9 @@ class Connection(Responder):
             self._throttle = None
             self._start_request(exchange, handler)
             return True
-        throttle = self._throttle = self._throttle or Throttle(self, self.clients.limits, self._start_ready_requests)
+        throttle = self._throttle = self._throttle or Throttle(
+            self, self.clients.limits, self.clients.refused, self._start_ready_requests
+        )
         if not throttle.try_admit_request(exchange.header):
             return False
         throttle.call_counting_cpu(self._start_request, exchange, handler)
@@ -496,6 +559,10 @@ class Connection(Responder):
 
     def on_response_ready(self, exchange: Exchange, body: Any) -> None:
         """This exchange has its answer. If it is the next in order, it is sent at the end of this turn."""
+        if self.is_librdkafka and exchange.header.api_key == PRODUCE and body is not None:
+            self._acknowledged_at = self.cluster.loop.time()
+        if self.discards_brokers and self.hinted_at < self.clients.librdkafka.silent_at:
+            self.clients.librdkafka.add_hint(self, exchange.header.api_version, body)
         if self._throttle is not None:
             self._throttle.on_response_ready(exchange.header, body)
         if self._exchanges[0] is exchange:
@@ -561,6 +628,25 @@ class Connection(Responder):
         self._exchanges.pop(0)
         self._in_flight -= exchange.size
         exchange.release_request_frame()
+
+
+def _peek_client_id(rest: bytes) -> str:
+    """The client id of a request that cannot be decoded. It follows the correlation id in all versions."""
+    return rest[2 : 2 + max(int16_at(rest, 0), 0)].decode(errors="replace") if len(rest) > 2 else ""
+
+
+def _is_produce_without_acks(header: RequestHeader, frame: Frame) -> bool:
+    """Such a request begins with a null for the transactional id, and then has acks."""
+    start = b"\0\0\0" if header.api_version >= COMPACT_PRODUCE_SINCE else b"\xff\xff\0\0"
+    at = PREFIX + header.body_at
+    return header.api_key == PRODUCE and bytes(frame.data[at : at + len(start)]) == start
+
+
+def _owes_response(exchange: Exchange) -> bool:
+    """Whether the client cannot do without the response. A batch that is not decoded yet counts too."""
+    if exchange.header.api_key == PRODUCE:
+        return exchange.request is None or bool(exchange.request.acks)
+    return exchange.header.api_key != FETCH
 
 
 def _decode_request_if_small(exchange: Exchange, handler: AsyncHandler | Direct) -> Any:

@@ -7,6 +7,8 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING
 
+from logeion.admin_api import refusals
+
 from ...component import Component
 from ...lanes.acceptor import ACCEPTS, start_accepting_tcp
 from ...messages import ConsoleClient
@@ -16,7 +18,7 @@ from ...settings.addresses import format_address
 from ...settings.listeners import ANONYMOUS, Listener
 from ...settings.resources import normalize_ip, parse_per_ip_limits
 from ..core.open_files import open_file_budget
-from .connection import Clients, Connection
+from .connection import UNKNOWN_VERSION, Clients, Connection
 from .node_limits import CONNECTIONS
 
 if TYPE_CHECKING:
@@ -40,6 +42,7 @@ class Port(Component):
         self._sockets = sockets
         self._node = clients.limits
         self.connections: set[Connection] = set()
+        clients.librdkafka.start(self.connections)
         # The clients' sockets in this process, also those that wait for a claim or are in their handshakes.
         self._held = 0
         self._refuses_until = 0.0
@@ -148,10 +151,9 @@ class Port(Component):
             self._release_address_slot(client)
             return
         sock = client.connection.sock
-        connection = Connection(
-            self._clients, sock, client.peer, self._on_connection_closed, client.principal, client.session
-        )
-        connection.is_librdkafka = client.is_librdkafka
+        session = client.sasl if client.sasl is not None and client.sasl.has_expiry else None
+        connection = Connection(self._clients, sock, client.peer, self._on_connection_closed, client.principal, session)
+        connection.is_librdkafka, connection.discards_brokers = client.is_librdkafka, client.discards_brokers
         self.connections.add(connection)
 
     def serve_console_connection(self, sock: socket.socket, client: ConsoleClient) -> None:
@@ -198,10 +200,23 @@ class Port(Component):
 
     def _release_address_slot(self, connection: Connection | Applicant) -> None:
         host = connection.peer[0]
-        if connection.complaint and self._log_limit.should_log(host, connection.complaint):
-            log.warning("a client at %s was refused: %s", format_address(*connection.peer), connection.complaint)
+        if connection.complaint:
+            self._record_complaint(connection)
         self._held -= 1
         self._node.adjust_count(host, -1)
+
+    def _record_complaint(self, connection: Connection | Applicant) -> None:
+        complaint, session = connection.complaint, connection.sasl
+        if self._log_limit.should_log(connection.peer[0], complaint):
+            log.warning("a client at %s was refused: %s", format_address(*connection.peer), complaint)
+        cause, user = complaint.partition(":")[0], ""
+        if session is not None and (session.failure or session.bad_token):
+            kind, user = refusals.LOGIN, session.claimed
+        elif cause == UNKNOWN_VERSION:
+            kind, cause = refusals.VERSION, complaint.partition(": ")[2]
+        else:
+            kind = refusals.CONNECTION
+        self._clients.refused.record_refusal(connection, kind, cause, complaint, user)
 
     def _close_idle_connections(self) -> None:
         self._sweeping = self.start_timer(self._idle_s / 4, self._close_idle_connections)

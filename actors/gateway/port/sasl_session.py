@@ -38,6 +38,8 @@ class SaslSession:
     def __init__(self, cluster: ClusterView, identities: Identities, listener: Listener) -> None:
         # Empty until the first authentication has succeeded. The user never changes afterwards.
         self.user: str = ""
+        # The user that the client says it is.
+        self.claimed: str = ""
         # Why the client is refused, for the log.
         self.failure: str = ""
         # Why a token was refused. Some clients never acknowledge that, so no failure follows.
@@ -47,7 +49,6 @@ class SaslSession:
         self._thread = identities.first_thread
         self._offered = list(identities.sasl_mechanisms(listener))
         self._mechanism = ""
-        self._claimed = ""
         # Takes the client's next message; None outside of an exchange.
         self._step: Callable[[bytes], Awaitable[bytes]] | None = None
         self._lifetime_ms = 0
@@ -96,7 +97,7 @@ class SaslSession:
                 raise SaslAuthenticationFailedError(f"the message has more than {MESSAGE_MAX} bytes")
             answer = await step(bytes(message))
         except SaslAuthenticationFailedError as error:
-            who = f" (user {self._claimed[:80]!r})" if self._claimed else ""
+            who = f" (user {self.claimed[:80]!r})" if self.claimed else ""
             self.failure = f"authentication with {self._mechanism} failed: {error}{who}"
             await asyncio.sleep(REFUSAL_DELAY_S)
             return SaslAuthenticateResponse(error_code=error.code, error_message=self._auth_failure_message())
@@ -119,16 +120,16 @@ class SaslSession:
     # The steps of the mechanisms
 
     async def _authenticate_plain(self, message: bytes) -> bytes:
-        self._claimed, password = sasl.parse_plain_message(message)
-        account = self._identities.passwords.find_account(self._cluster.image, self._claimed)
+        self.claimed, password = sasl.parse_plain_message(message)
+        account = self._identities.passwords.find_account(self._cluster.image, self.claimed)
         if not await self._cluster.loop.run_in_executor(self._thread, account.verify_password, password):
             raise SaslAuthenticationFailedError("the user is unknown or the password is wrong")
-        self._complete_authentication(self._claimed)
+        self._complete_authentication(self.claimed)
         return b""
 
     async def _handle_scram_first(self, message: bytes) -> bytes:
         server = ScramServer(self._mechanism, message, secrets.token_hex(24))
-        self._claimed, self._step = server.user, partial(self._handle_scram_final, server)
+        self.claimed, self._step = server.user, partial(self._handle_scram_final, server)
         account = self._scram_account(server)
         return server.build_challenge(account.salt, account.iterations)
 

@@ -13,6 +13,7 @@ import types
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any, Protocol
 
+from logeion.admin_api.refusals import THROTTLED
 from logeion.wire.apis import APIS
 from logeion.wire.codec import RequestHeader
 
@@ -20,6 +21,7 @@ from ...messages import BLOCKED_S
 from ...runtime.cluster.cluster_view import ClusterView
 from .node_limits import NodeLimits
 from .quotas import BURST_S, FETCH_RATE, PRODUCE_RATE, REQUEST_TIME, Bucket
+from .refused_clients import Client, RefusedClients
 
 PRODUCE, FETCH, METADATA, SHARE_FETCH = 0, 1, 3, 78
 _BYTE_RATES = {PRODUCE: PRODUCE_RATE, FETCH: FETCH_RATE, SHARE_FETCH: FETCH_RATE}
@@ -36,11 +38,10 @@ LOOK_S = 1.0
 LONGEST_S = 300.0
 
 
-class Throttled(Protocol):
+class Throttled(Client, Protocol):
     """The connection."""
 
     cluster: ClusterView
-    principal: str
     closed: bool
 
     def close(self, reason: str) -> None: ...
@@ -49,12 +50,14 @@ class Throttled(Protocol):
 class Throttle:
     """The quotas of one connection. ``resume`` is called when a pause ends."""
 
-    def __init__(self, connection: Throttled, limits: NodeLimits, resume: Callable[[], None]) -> None:
+    def __init__(
+        self, connection: Throttled, limits: NodeLimits, refused: RefusedClients, resume: Callable[[], None]
+    ) -> None:
         # Whether the connection must neither read nor start a request.
         self.paused: bool = False
         self._connection = connection
         self._limits, self._cluster = limits, connection.cluster
-        self._resume = resume
+        self._refused, self._resume = refused, resume
         self._client_id = ""
         # The buckets by quota, valid for one client and one version of the metadata.
         self._buckets: dict[str, Bucket | None] = {}
@@ -157,7 +160,13 @@ class Throttle:
         if end > now and not self.paused:
             self.paused = True
             self._limits.throttled += 1
+            self._record_pause(now)
             self._cluster.start_timer(min(end - now, LOOK_S), self._resume_if_pause_over, now)
+
+    def _record_pause(self, now: float) -> None:
+        for key, (_, end) in self._pauses.items():
+            if end > now:
+                self._refused.record_refusal(self._connection, THROTTLED, key)
 
     def _remaining_pause_s(self) -> float:
         """The rest of the pause. A quota that was changed or removed has no pause."""
@@ -177,4 +186,5 @@ class Throttle:
             self._cluster.limit_reports.end_wait(self)
             self._connection.close(f"above its quota for {LONGEST_S:.0f} s")
         else:
+            self._record_pause(loop.time())
             self._cluster.start_timer(min(left_s, LOOK_S), self._resume_if_pause_over, began)

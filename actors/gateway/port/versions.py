@@ -89,11 +89,18 @@ def is_from_librdkafka(request: apis.ApiVersionsRequest) -> bool:
     return any(part in request.client_software_name or part in request.client_software_version for part in _LIBRDKAFKA)
 
 
+def discards_brokers(request: apis.ApiVersionsRequest) -> bool:
+    """Whether the client is librdkafka 2.10 or later. A binding names its own version first."""
+    versions = re.findall(r"(\d{1,4})\.(\d{1,4})\.\d", request.client_software_version[-100:])
+    return is_from_librdkafka(request) and bool(versions) and tuple(map(int, versions[-1])) >= (2, 10)
+
+
 async def handle_api_versions(
     clients: Clients, exchange: Exchange, request: apis.ApiVersionsRequest
 ) -> apis.ApiVersionsResponse:
     """Handler of ApiVersions."""
     exchange.connection.is_librdkafka = is_from_librdkafka(request)
+    exchange.connection.discards_brokers = discards_brokers(request)
     return gateway_versions_response(clients, exchange.header, request)
 
 

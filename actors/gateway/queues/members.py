@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from logeion.admin_api.refusals import MEMBER
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
@@ -18,6 +19,7 @@ from ..groups.membership import (
     heartbeat_assignment,
     report_if_group_full,
 )
+from ..groups.refused_members import record_group_error, record_missing_topics
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
@@ -46,6 +48,9 @@ async def share_group_heartbeat(
     except KafkaError as error:
         answer = m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
     report_if_group_full(cluster, request.group_id, answer.code, "groups.share_max_size")
+    record_group_error(exchange.connection, MEMBER, request.group_id, answer.code, answer.reason)
+    if not answer.code:
+        record_missing_topics(exchange.connection, request.group_id, request.subscribed_topic_names)
     return apis.ShareGroupHeartbeatResponse(
         error_code=answer.code,
         error_message=truncated_error_message(answer.reason or ""),

@@ -11,6 +11,7 @@ of these transactions, and the client drops them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Coroutine, Generator
 from functools import partial
 from typing import Final
@@ -18,6 +19,7 @@ from typing import Final
 from logeion.log.reading.view import ByteRange
 from logeion.wire import errors
 from logeion.wire.apis import FetchRequest
+from logeion.wire.batch import HEADER_SIZE
 from logeion.wire.buffers import FileRange
 from logeion.wire.quick_fetch import (
     IDS_SINCE,
@@ -41,6 +43,14 @@ from ..core.brokers import add_leader_hint
 from ..core.pace import SMALL, iter_yielding, run_generator_time_sliced, start_time_slicing
 from ..core.requests import max_items_per_request
 from ..port.connection import Exchange
+from .empty_batches import (
+    NO_EMPTY_BATCHES_UNTIL,
+    SKIP_EMPTY_BATCHES_UNTIL,
+    begins_with_empty_batch,
+    drop_empty_batches,
+    may_have_empty_batches,
+    open_slice_behind_empty_batches,
+)
 from .fetch_sessions import Visit
 from .links import Link, leader_epoch_error
 from .partitions import Partitions, Route
@@ -234,6 +244,8 @@ class FetchCall(WaitingFetch):
         if reading.unconfirmed and not self.cluster.confirmation.has_held_since(self.began):
             for result in reading.unconfirmed:
                 result.high_watermark = result.last_stable_offset = -1
+        if reading.to_filter is not None:
+            _drop_empty_batches_from_results(reading.to_filter)
         # Clients pause after an error. That must not slow the partitions that have records.
         if not reading.size:
             for result in reading.store_failed:
@@ -329,6 +341,7 @@ class _Reading:
         "complete",
         "counted",
         "failed",
+        "filtered_size",
         "final",
         "leaders_to_ask",
         "leadership",
@@ -337,6 +350,7 @@ class _Reading:
         "size",
         "slices",
         "store_failed",
+        "to_filter",
         "unconfirmed",
     )
 
@@ -354,6 +368,9 @@ class _Reading:
         self.store_failed: list[FetchedPartition] = []
         self.size = 0
         self.slices: list[ByteRange] = []
+        # The results that lose their empty batches once their slices are in the page cache.
+        self.to_filter: list[tuple[FetchedPartition, ByteRange]] | None = None
+        self.filtered_size = 0
         # What the decisions have left open: ASK_QUORUM, ASK_LEADER, and the watermarks that hold IF_CONFIRMED.
         self.beyond_end = False
         self.leaders_to_ask: list[Link] = []
@@ -567,8 +584,20 @@ class _Reading:
     def _add_file_slice(
         self, source: FetchSource, state: Advanced, offset: int, result: FetchedPartition, limit: int, committed: bool
     ) -> None:
+        is_filtered = False
         try:
             piece, aborted = open_readable_slice(source, state, offset, limit, committed)
+            version = self.call.exchange.header.api_version
+            if piece is not None and version <= SKIP_EMPTY_BATCHES_UNTIL:
+                is_filtered = version <= NO_EMPTY_BATCHES_UNTIL and may_have_empty_batches(source, state, piece, offset)
+                if is_filtered:
+                    limit = min(limit, max(FROM_MEMORY_MAX - self.filtered_size, 0))  # the slice passes through memory
+                may_be_all_empty = not piece.size % HEADER_SIZE
+                if (is_filtered and piece.size > limit) or (
+                    (is_filtered or may_be_all_empty) and begins_with_empty_batch(piece)
+                ):
+                    piece.release()
+                    piece, aborted = open_slice_behind_empty_batches(source, state, offset, limit, committed)
         except RemoteReadError:
             self.store_failed.append(result)
             return
@@ -589,6 +618,11 @@ class _Reading:
         result.aborted_transactions = aborted
         self.size += piece.size
         result.records = FileRange(piece.fd, piece.position, piece.size)
+        if is_filtered:
+            if self.to_filter is None:
+                self.to_filter = []
+            self.to_filter.append((result, piece))
+            self.filtered_size += piece.size
 
     def _count_omitted_bytes(self, state: Advanced, piece: ByteRange, taken: int, committed: bool) -> None:
         """Count the readable bytes behind the first ``taken`` bytes of this slice."""
@@ -598,7 +632,7 @@ class _Reading:
         if piece.segment != segment or end - piece.position >= room:
             self.complete = True
         else:
-            self.left_out += end - piece.position - taken
+            self.left_out += max(end - piece.position, piece.size) - taken  # compaction may have moved the end
 
     def release_slices(self) -> None:
         """The response was sent, or will not be."""
@@ -640,6 +674,15 @@ def _set_result_offsets(result: FetchedPartition, state: Advanced) -> None:
     result.high_watermark, result.log_start_offset = state.high_watermark, state.log_start
     unstable_from = state.unstable_from
     result.last_stable_offset = result.high_watermark if unstable_from < 0 else unstable_from
+
+
+def _drop_empty_batches_from_results(results: list[tuple[FetchedPartition, ByteRange]]) -> None:
+    """A slice without empty batches still leaves by ``sendfile``."""
+    for result, piece in results:
+        with contextlib.suppress(OSError):  # sending meets the error again
+            data = piece.read()
+            if len(records := drop_empty_batches(data)) < len(data):
+                result.records = records
 
 
 def _count_fetch_traffic(traffic: Counters, results: list[FetchedPartition]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final, final
 
+from logeion.admin_api.refusals import RECORDS
 from logeion.wire import errors
 from logeion.wire.apis import BatchIndexAndErrorMessage
 from logeion.wire.batch import HEADER_SIZE
@@ -28,6 +29,14 @@ from .verification import Verification
 
 # In place of the header of a batch that is too short for one: it has no producer.
 _NO_HEADER: Final = b"\xff" * 57 + bytes(4)
+# The errors that are no refusal of records: clients recover from them, or the ACLs have counted them.
+_NOT_COUNTED: Final = (
+    errors.OutOfOrderSequenceNumberError,
+    errors.DuplicateSequenceNumberError,
+    errors.UnknownProducerIdError,
+    errors.TopicAuthorizationFailedError,
+    errors.TransactionalIdAuthorizationFailedError,
+)
 
 
 class Outcomes:
@@ -128,6 +137,11 @@ class Part:
         call, batch = self.call, self.batch
         if self.producer_id >= 0 and error.retriable and call.acks != 0:
             call.outcomes.record_refusal(self.producer_key, self.sequence)
+        if self.topic is not None and not error.retriable and not isinstance(error, _NOT_COUNTED):
+            connection = call.exchange.connection
+            connection.clients.refused.record_refusal(
+                connection, RECORDS, error.name, str(error), topic=self.topic.name
+            )
         if self.traffic is not None:
             self.traffic.produces += 1
             self.traffic.failed_produces += 1
@@ -187,4 +201,6 @@ class ProduceCall:
         if codes:
             # With acks=0 there is no response: only a closed connection tells the client of the error, as in Kafka.
             names = ", ".join(errors.for_code(code).name for code in sorted(codes))
-            self.exchange.connection.close(f"a produce with acks=0 failed: {names}")
+            connection, reason = self.exchange.connection, f"a produce with acks=0 failed: {names}"
+            if not connection.clients.librdkafka.hang_up_after_failed_batch(connection, reason):
+                connection.close(reason)

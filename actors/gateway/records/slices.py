@@ -97,7 +97,12 @@ def _to_aborted_transactions(aborted: list[Ended]) -> list[AbortedTransaction]:
 def _slice_to_high_watermark(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
     """The batches from ``offset`` up to the high watermark at most."""
     return view.locate_batches(
-        offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start
+        offset,
+        size,
+        end_offset=state.high_watermark,
+        end_segment=state.segment,
+        end_position=state.position,
+        log_start=state.log_start,
     )
 
 
@@ -107,7 +112,13 @@ def _slice_to_last_stable(view: LogView, state: Advanced, offset: int, size: int
         return _slice_to_high_watermark(view, state, offset, size)
     if offset >= state.unstable_from:
         return None
-    return view.locate_batches(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
+    return view.locate_batches(
+        offset,
+        size,
+        end_offset=state.unstable_from,
+        end_segment=state.stable_segment,
+        end_position=state.stable_position,
+    )
 
 
 def _read_committed_slice(

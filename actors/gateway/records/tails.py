@@ -82,7 +82,10 @@ class Tails:
             self._schedule_eviction()
 
     def add_segment_bytes(self, tail: Tail, epoch: int, base: int, data: bytes) -> None:
-        """Add the batches of these bytes of a segment, from the offset ``base`` up to the first gap or damage."""
+        """Add the batches of these bytes of a segment, from the offset ``base`` up to the first gap or damage.
+
+        An empty batch counts as a gap, because not every reader may get it.
+        """
         at = 0
         while at < len(data):
             try:
@@ -90,7 +93,7 @@ class Tails:
             except CorruptMessageError:
                 return
             following, end = at + header.size, base + header.last_offset_delta + 1
-            if header.base_offset != base or end <= base or following > len(data):
+            if header.base_offset != base or end <= base or following > len(data) or not header.count:
                 return
             self.cache_batch(tail, epoch, base, end, data[at:following])
             at, base = following, end

@@ -46,6 +46,10 @@ async def txn_offset_commit(
     try:
         if not request.group_id:
             raise errors.InvalidGroupIdError("the group id is empty")
+        if (connection := exchange.connection).is_librdkafka and (
+            connection.clients.librdkafka.must_find_coordinator_again(connection)
+        ):
+            raise errors.NotCoordinatorError("librdkafka must look up the group's coordinator again")
         if offsets := commit.size_checked_offsets(request.group_id):
             answer = await _commit_pending_offsets(
                 partitions, groups, transactions, request, offsets, add=header.api_version >= ADDS_SINCE

@@ -9,15 +9,14 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from logeion.admin_api.shapes import Search
+from logeion.admin_api.selection import Whole, schema_framed_parts, searchable_parts
 from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.net.cluster import Cluster
 from logeion.client.record_lines import format_json_line
 from logeion.console.routes import Call, HttpError, Reply
-from logeion.console.search import Whole, may_match_filters, record_contains_text, schema_framed_parts, searchable_parts
 
 from ...runtime.cluster.permissions import READ, TOPIC
-from ..monitor.queries import LAST, Filter, Number
+from ..monitor.queries import LAST, Filter
 from .kafka import Kafka
 from .offsets import resolve_topic_partitions
 from .records import read_records
@@ -45,14 +44,9 @@ class Line(NamedTuple):
 
 
 class Range(Filter, frozen=True, kw_only=True):
-    """The records from an offset and a time on, until before an offset and a time. ``limit`` counts the lines."""
+    """``limit`` counts the lines."""
 
-    offset: Number = 0
-    end_offset: Number = LAST
-    time_ms: Number | None = None
-    end_time_ms: Number | None = None
     limit: Annotated[int, Meta(ge=1, le=LAST)] = LAST
-    committed: bool = False
 
 
 async def download_records(kafka: Kafka, call: Call) -> object:
@@ -104,17 +98,9 @@ async def _decoded_parts_containing_text(
 async def _read_json_lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncIterator[list[Line]]:
     """Runs in the client's thread. The range ends where the logs end at this moment."""
     partitions = await resolve_topic_partitions(cluster, query.topic, query.partition)
-    ends = await resolve_target_offsets(
-        cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed
-    )
-    wanted = Search(
-        partition=0,
-        contains=query.contains,
-        field=query.field,
-        equals=query.equals,
-        whole_bytes=decodes,
-        undecided_max=decodes,
-    )
+    # Timestamps may have any order, so a time does not end the search.
+    ends = await resolve_target_offsets(cluster, partitions, Place(), committed=query.committed)
+    wanted = query.selection
     yield []
     lines, cost = list[Line](), 0
     for where, last in ends.items():
@@ -132,8 +118,8 @@ async def _read_json_lines(cluster: Cluster, query: Range, *, decodes: bool) -> 
                 if record is not None:
                     cost += (size := sum(map(len, searchable_parts(record))))
                     # A record that is too large for a line must not end the download merely because it may match.
-                    if may_match_filters(record, wanted) and (
-                        size <= RECORD_MAX or record_contains_text(record, wanted)
+                    if wanted.may_match(record, decodes_text=decodes, decodes_field=decodes) and (
+                        size <= RECORD_MAX or wanted.has_raw_text(record, decodes=decodes)
                     ):
                         if size > RECORD_MAX:
                             place = f"offset {record.offset} of {where.topic}-{where.partition}"
@@ -142,7 +128,7 @@ async def _read_json_lines(cluster: Cluster, query: Range, *, decodes: bool) -> 
                         needs_field = schema_framed_parts(record)[1] if decodes and query.field else None
                         undecided = (
                             schema_framed_parts(record)
-                            if query.contains and not record_contains_text(record, wanted)
+                            if query.contains and not wanted.has_raw_text(record, decodes=decodes)
                             else ()
                         )
                         lines.append(Line(line, needs_field, [part for part in undecided if part]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from typing import Literal
 
 from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.consumer.scan import Scan
@@ -24,11 +25,13 @@ class NewRecord(Body, frozen=True, kw_only=True):
     """A record as text. Exact bytes in base64 count before the text. A null value is a tombstone.
 
     Unless it is ``raw``, a text is JSON for the latest schema of ``TOPIC-key`` or ``TOPIC-value``, if that exists.
-    ``subject`` names another subject for the value, and ``message`` its Protobuf message.
+    ``subject`` names another subject for the value, and ``message`` its Protobuf message. Without a ``partition``, the
+    ``partitioner`` chooses one by the key.
     """
 
     topic: Name
     partition: Partition | None = None
+    partitioner: Literal["murmur2", "crc32"] = "murmur2"
     key: str | None = None
     value: str | None = None
     key_base64: bytes | None = None
@@ -57,12 +60,15 @@ async def read_records(
         yield [record for record in decode_batch(batch, header) if start <= record.offset < end] if shown else []
 
 
-async def _produce_record(cluster: Cluster, topic: str, partition: int | None, record: Record) -> object:
+async def _produce_record(
+    cluster: Cluster, topic: str, partition: int | None, record: Record, partitioner: str = "murmur2"
+) -> object:
     # This also keeps the producer from creating the topic.
     await resolve_topic_partitions(cluster, topic, partition)
     within_ms, most = int(WITHIN_S * 1000), 2 * BATCH_BYTES_MAX
     async with Producer(
         cluster,
+        partitioner=partitioner,
         linger_ms=0,
         max_request_size=most,
         buffer_memory=most,
@@ -113,7 +119,11 @@ async def publish(kafka: Kafka, call: Call) -> object:
     )
     text = f"published a record in topic {topic!r}"
     return await kafka.run_audited_change(
-        call, lambda cluster: _produce_record(cluster, topic, partition, record), "record_published", text, topic=topic
+        call,
+        lambda cluster: _produce_record(cluster, topic, partition, record, asked.partitioner),
+        "record_published",
+        text,
+        topic=topic,
     )
 
 

@@ -10,6 +10,7 @@ from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
 from logeion.wire import apis
 
+from ...settings.resources import TOPIC, format_setting_change
 from ..monitor.queries import Query
 from .kafka import Destroying, Kafka, Name, Partition, Value
 
@@ -92,6 +93,8 @@ async def alter_topic_settings(kafka: Kafka, call: Call) -> object:
     async def alter_topic(cluster: Cluster) -> None:
         await Admin(cluster).alter_topic(asked.name, set_values=asked.set, unset=asked.unset)
 
-    text = f"changed {', '.join(map(repr, keys))} of topic {asked.name!r}"
+    before = kafka.monitor.node_state.image.config_overrides(TOPIC, asked.name)
+    changes = (f"{key!r} {format_setting_change(before.get(key), asked.set.get(key))}" for key in keys)
+    text = f"changed topic {asked.name!r}: {', '.join(changes)}"
     await kafka.run_audited_change(call, alter_topic, "topic_configured", text, topic=asked.name)
     return {}

@@ -28,6 +28,8 @@ FAILED = FAILED_LOG
 # In the name of a stray whose ``partition.metadata`` cannot be read.
 UNKNOWN_ID = "0" * 32
 _NAMED = re.compile(r"([0-9a-f]{32})-\d+\.(?:stray|failed)$")
+# A user's folder may have the same suffix.
+_DELETED = re.compile(r"[0-9a-f]{32}-\d+\.deleted")
 # The maximum length of a topic's name within the name of a stray.
 _TOPIC_MAX = 180
 _PARTITION = re.compile(r"([a-zA-Z0-9._-]{1,249})-(\d{1,9})", re.ASCII)
@@ -94,7 +96,7 @@ def delete_directory(path: Path, files: Files = DISK) -> None:
 
 def list_pending_deletions(data_dir: Path, files: Files = DISK) -> list[Path]:
     """Directories that were put aside by a predecessor."""
-    paths = [data_dir / name for name in _subdirectory_names(data_dir, files) if name.endswith(DELETED)]
+    paths = [data_dir / name for name in _subdirectory_names(data_dir, files) if _DELETED.fullmatch(name)]
     return [path for path in paths if files.is_directory(str(path))]
 
 

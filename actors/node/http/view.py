@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 
 from logeion.admin_api.view import ActorRow, ClusterRow, Metric
 from logeion.console.time_slices import map_in_time_slices
@@ -11,6 +12,9 @@ from ...lanes.lane import LaneError
 from ...messages import DescribeQuorum, QuorumDescribed
 from ...settings.config import Config
 from ..chaos.steering import NodeSteering
+from ..findings.listing import FindingList
+from ..findings.metrics import count_findings, list_muted_subjects
+from ..findings.source import Viewer, read_mutes
 from ..machine.figures import build_cluster_summary, cluster_metrics, node_metrics
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag_reasons
@@ -38,6 +42,7 @@ class NodeView:
         self.config = config
         self.monitor: Monitor = repairs.monitor
         self.steering = steering
+        self.findings: FindingList = FindingList(self.monitor, config)
         self._machine, self._state, self._repairs = machine, machine.state, repairs
         self.node: int = machine.state.node
 
@@ -79,11 +84,12 @@ class NodeView:
         return cluster_metrics(self._state.image)
 
     async def offset_metrics(self) -> list[Metric]:
-        offsets, backlogs, mirrors, tiers = await asyncio.gather(
+        offsets, backlogs, mirrors, tiers, listed = await asyncio.gather(
             self.monitor.offsets.gather_cluster_offsets(),
             self.monitor.offsets.gather_share_group_backlogs(),
             describe_all_mirrors(self.monitor),
             gather_tiering_reports(self.monitor.peers),
+            self.findings.list_findings(Viewer()),
         )
         image = self._state.image
         verdicts = await map_in_time_slices(
@@ -93,4 +99,12 @@ class NodeView:
         queues = await map_in_time_slices(
             lambda queue: (queue.group, assess_queue_progress(image, backlogs.offsets, queue)), backlogs.offsets.queues
         )
+        names: dict[str, Iterable[str]] = {
+            "group": (group.group for group in offsets.groups),
+            "queue": {*backlogs.members, *backlogs.offsets.entries},
+            "mirror": image.mirrors,
+            "topic": (topic.name for topic in image.topics.values()),
+            "node": map(str, image.brokers),
+        }
+        found += (count_findings(listed.findings), await list_muted_subjects(read_mutes(self.monitor), names))
         return found + queue_progress_metrics(queues) + mirror_metrics(mirrors) + tier_metrics(image, tiers)

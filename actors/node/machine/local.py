@@ -45,6 +45,8 @@ class RunningActor(msgspec.Struct, kw_only=True):
     ran: bool = False
     connected: bool = False
     killed: bool = False
+    # The actor was told of a planned move, and is ended after its handover.
+    hands_over: bool = False
     # The actor's lane has closed. If no new lane comes soon, the report of the actor's exit may be lost.
     parted: bool = False
     # The number of the last list that was asked for before this start. An actor missing from a later list is gone.

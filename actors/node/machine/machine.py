@@ -91,7 +91,8 @@ class NodeMachine:
             case m.PartitionWanted():
                 self._starts.prioritize_leader_start((event.topic_id, event.partition))
             case events.BeatAnswered():
-                self.beats.on_response(event.attempt, event.may_stop, now)
+                handed_over = self.state.has_given_up_leaders and self.replicas.handovers.deadline is None
+                self.beats.on_response(event.attempt, event.may_stop and handed_over, now)
                 return self.outbox.pop_effects()
             case m.Reach():
                 self.beats.report_reach(event, now)
@@ -162,7 +163,7 @@ class NodeMachine:
         self._process_worker_events(now)
         for key in self._starts.finish_applied_requests(now):
             self.replicas.reconcile_partition(key, now)
-        if self.beats.stopping and self.state.is_only_eligible_node:
+        if self.beats.stopping and self.state.is_only_eligible_node and self.replicas.handovers.deadline is None:
             self.beats.complete_drain_requests()  # no other node could take over a partition
         if not self.gateways.leaving:
             self._starts.send_controller_requests()
@@ -178,6 +179,7 @@ class NodeMachine:
             *self.workers.deadlines,
             *(table.deadline for table in self.tables),
             self.state.retries.earliest,
+            self.replicas.handovers.deadline,
             self.companions.retries.earliest,
             self._starts.downs.retry_at,
         )

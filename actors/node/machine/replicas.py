@@ -11,10 +11,12 @@ from logeion.wire.errors import CorruptMessageError, KafkaStorageError
 from ... import messages as m
 from ...messages.exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
 from ...metadata.image import Key
+from ...storage.planned_moves import HANDED_OVER
 from .adoption import ActorTable, Owner
 from .companions import Companions
 from .events import DirectoryRemoved, ToGateways
 from .gateways import Gateways
+from .handovers import LeaderHandovers
 from .heartbeats import Heartbeats
 from .local import FOLLOWER, LEADER, Local, RunningActor
 from .outbox import Outbox
@@ -44,6 +46,7 @@ class Replicas(Owner):
         self.actors: ActorTable = ActorTable(self, outbox, workers.stop_actor, state.actors)
         self.directories: Directories = Directories(state, outbox)
         self.updates: Updates = Updates(state, outbox)
+        self.handovers: LeaderHandovers = LeaderHandovers(state, outbox, self.updates)
         self.starts: Starts = Starts(
             state, outbox, beats, self.actors, workers, self.directories, self.updates, starts_max
         )
@@ -73,12 +76,14 @@ class Replicas(Owner):
             # An actor that has not said hello may be the right actor; its deadline limits the wait.
             mine = actor.topic_id == local.topic_id
             if mine and actor.state != "stopping" and not self._state.is_desired_actor(actor, local):
-                hurry = self.actors.has_many_stopping and not self._beats.stopping and not self._gateways.leaving
-                hurry = hurry or bool(local.damage)
-                force = hurry or partition is None or actor.id.kind == FOLLOWER
-                reason = "its log is damaged" if local.damage else "its role or epoch is over"
-                self.actors.stop(actor, now, force=force, reason=reason)
-                if actor.epoch is not None:
+                gateways_know = actor.hands_over
+                if not self.handovers.keeps_running(actor, local, now):
+                    hurry = self.actors.has_many_stopping and not self._beats.stopping and not self._gateways.leaving
+                    hurry = hurry or bool(local.damage)
+                    force = hurry or partition is None or actor.id.kind == FOLLOWER
+                    reason = "its log is damaged" if local.damage else "its role or epoch is over"
+                    self.actors.stop(actor, now, force=force, reason=reason)
+                if actor.epoch is not None and not gateways_know:
                     self._outbox.emit(ToGateways(message=local.stopped_message(actor.epoch)))
         if holders or local.removing or local.mending:
             return
@@ -134,7 +139,13 @@ class Replicas(Owner):
             if local.retry_at is not None and local.retry_at <= now:
                 local.retry_at = None
                 self.reconcile_partition(local.key, now)
+        for actor in self.handovers.pop_overdue(now):
+            self._end_after_handover(actor, now)
         self.actors.on_timer(now)
+
+    def _end_after_handover(self, actor: RunningActor, now: float) -> None:
+        if (local := self._local_partition_of(actor)) is not None:
+            self.reconcile_partition(local.key, now)
 
     # What the actors do
 
@@ -154,7 +165,10 @@ class Replicas(Owner):
         local = self._local_partition_of(actor)
         if local is None:
             return
-        if change.state == "failed":
+        if change.state == HANDED_OVER:
+            self.handovers.end_wait(actor)
+            self._end_after_handover(actor, now)
+        elif change.state == "failed":
             local.cause = change.cause
             if change.code == CorruptMessageError.code:
                 self.quarantine.mark_damaged(local, change.cause)
@@ -170,6 +184,7 @@ class Replicas(Owner):
 
     def on_exited(self, actor: RunningActor, event: m.ActorExited, now: float) -> None:
         """A Partition or Replica has ended, by order or by itself."""
+        self.handovers.end_wait(actor)
         self.directories.remove_orphan_directory(actor)
         for key in self.directories.partitions_of_directory(actor.id.directory):
             local = self._state.locals.get(key)

@@ -98,6 +98,11 @@ class NodeState:
         """Whether no other node could lead."""
         return not any(self.image.is_eligible_for_isr(node) for node in self.image.brokers if node != self.node)
 
+    @property
+    def has_given_up_leaders(self) -> bool:
+        """Whether the metadata log, as far as it is applied, has taken this node's leaders away."""
+        return self.fenced or self.node in self.image.shutting_down
+
     def desired_role(self, partition: PartitionChanged | None) -> str | None:
         """The kind of actor that this node should run for the partition."""
         if partition is None:
@@ -130,7 +135,7 @@ class NodeState:
         partition = self.image.partition(*local.key)
         if partition is None or local.damage or actor.topic_id != local.topic_id or actor.id.kind != local.role:
             return False
-        return actor.id.kind == FOLLOWER or actor.epoch == partition.leader_epoch
+        return not actor.hands_over and (actor.id.kind == FOLLOWER or actor.epoch == partition.leader_epoch)
 
     def is_serving(self, local: Local) -> bool:
         """Whether the right actor runs for this partition."""

@@ -1,13 +1,16 @@
-"""Warns of this node's certificates before they expire, in the log and in health."""
+"""Warns of this node's certificates before they expire, in the log and as findings."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
 from logeion.console.host_facts import certificate_expiry
+from logeion.findings.finding import Finding, Level
+from logeion.findings.kinds import ERROR_DAYS, WARNING_DAYS
+from logeion.progress.verdict import format_age
 
 from ...component import Component
 from ...runtime.system import System
@@ -16,7 +19,6 @@ from ...settings.config import Config
 log: logging.Logger = logging.getLogger(__name__)
 
 DAY_S = 86_400
-WARNING_DAYS = 30
 CHECK_S = 600.0
 # How long health waits for the files. Then it gets the result of the last check.
 READ_S = 0.5
@@ -32,14 +34,16 @@ def read_certificate_expiry_times(config: Config) -> dict[str, float | None]:
     return ends | {file: certificate_expiry(file) for file in config.cert_files()}
 
 
-def certificate_warnings(node: int, ends: Mapping[str, float | None], now_s: float) -> list[str]:
-    """A sentence for each file that has expired, or soon will."""
-    return [
-        f"the certificate {file} of node {node} {'expires' if end > now_s else 'has expired'} on "
-        f"{datetime.fromtimestamp(end, UTC):%Y-%m-%d at %H:%M} UTC: renew it"
-        for file, end in ends.items()
-        if end is not None and end - now_s <= WARNING_DAYS * DAY_S
-    ]
+def find_expiring_certificates(node: int, ends: Mapping[str, float | None], now_s: float) -> Iterator[Finding]:
+    """A finding for each file that has expired, or soon will."""
+    for file, end in ends.items():
+        if end is not None and end - now_s <= WARNING_DAYS * DAY_S:
+            verb, when = "expires" if end > now_s else "has expired", datetime.fromtimestamp(end, UTC)
+            left = f" in {format_age(int(end - now_s) * 1000)}" if end > now_s else ""
+            title = f"A certificate of node {node} {verb}{left}"
+            detail = f"the certificate {file} of node {node} {verb} on {when:%Y-%m-%d at %H:%M} UTC: renew it"
+            level: Level = "error" if end - now_s < ERROR_DAYS * DAY_S else "warning"
+            yield Finding("certificate_expires", level, str(node), title, detail, [], "node")
 
 
 class CertificateWatch(Component):
@@ -48,17 +52,18 @@ class CertificateWatch(Component):
     def __init__(self, system: System, config: Config, node: int) -> None:
         super().__init__(system.loop)
         self._system, self._config, self._node = system, config, node
+        self._found: list[Finding] = []
         # The present warnings, and when each was logged.
         self._logged_at: dict[str, float] = {}
         self._checking: asyncio.Task[None] | None = None
         if config.cert_files():
             self._on_timer()
 
-    async def expiry_warnings(self) -> list[str]:
-        """The present warnings."""
+    async def find_expiring(self) -> list[Finding]:
+        """The present findings."""
         if self._config.cert_files():
             await asyncio.wait([self._start_check()], timeout=READ_S)
-        return list(self._logged_at)
+        return self._found
 
     def _on_timer(self) -> None:
         self.start_timer(CHECK_S, self._on_timer)
@@ -73,7 +78,8 @@ class CertificateWatch(Component):
         ends = await asyncio.to_thread(read_certificate_expiry_times, self._config)
         now = self.loop.time()
         recent = {text: at for text, at in self._logged_at.items() if now - at < DAY_S}
-        found = certificate_warnings(self._node, ends, self._system.unskewed_now_ms() / 1000)
+        self._found = list(find_expiring_certificates(self._node, ends, self._system.unskewed_now_ms() / 1000))
+        found = [finding.detail for finding in self._found]
         self._logged_at = {text: recent.get(text, now) for text in found}
         for text in found:
             if text not in recent:

@@ -32,12 +32,12 @@ from .rebalances import REBALANCE, LineLimit, format_rebalance, rebalance_fields
 KEPT = 500
 # Of a kind about groups, that many are kept for each group. These are the bytes for all groups.
 REBALANCE_BYTES, GROUP_BYTES = 2_000_000, 300_000
-# The kinds that tell who has done what in the console.
-ACTS = "console."
+# The kinds that tell who has done what, in the console or at the Kafka port.
+ACTS = ("console.", "client.")
 # The most characters of such an event.
 ACT_MAX = 2_000
 # The kinds that only this node knows.
-OWN = ("actor.", "group.", "replica.", ACTS)
+OWN = ("actor.", "group.", "replica.", *ACTS)
 # The upper bounds of the histogram of gaps, in seconds.
 GAPS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 # The most expiries of groups that are logged in a minute.
@@ -168,7 +168,7 @@ class Chronicle:
                 else:
                     text = f"node {witness} cannot connect to the cluster port of node {node}"
                     self._add_event("warning", "node.unreachable", text, logged, node=node)
-            case md.ConfigChanged(resource=md.HISTORY | safety.SAFETY):
+            case md.ConfigChanged(resource=md.HISTORY | safety.SAFETY | "mute"):
                 pass
             case md.ConfigChanged(resource=resource, name=name, key=key):
                 text = f"{key} of {resource} {name or '(default)'} is {'reset' if record.value is None else 'set'}"
@@ -296,14 +296,30 @@ class Chronicle:
     def record_user_action(self, level: Level, kind: str, user: str, host: str, text: str, **fields: str) -> None:
         """A user at this address has done something in the console; without a user, the admin token's holder has."""
         who = f"user {user!r}" if user else "the admin token"
-        self._add_event(level, ACTS + kind, f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
+        self._add_event(level, f"console.{kind}", f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
+
+    def record_client_action(self, act: m.ClientActed) -> None:
+        """A client has changed topics or settings through a Gateway of this node."""
+        user = "" if act.user == "ANONYMOUS" else f" of user {act.user!r}"
+        who = {"user": act.user, "host": act.host, "client_id": act.client_id}
+        for text, fields in act.changes:
+            text = f"client {act.client_id!r}{user} at {act.host} {text}"
+            self._add_event("info", f"client.{act.kind}", text, **who, **fields)
 
     def record_rebalance(self, caused: m.RebalanceCaused) -> None:
         """A group rebalances. That is a warning if the coordinator had to remove a member, or has refused one."""
         level: Level = "warning" if caused.cause in ("expired", "late", "fenced", "refused") else "info"
-        event = self._add_event(level, REBALANCE, format_rebalance(caused), False, **rebalance_fields(caused))
+        text = format_rebalance(caused, is_new=caused.cause == "left" and self._has_joined_lately(caused))
+        event = self._add_event(level, REBALANCE, text, False, **rebalance_fields(caused))
         if line := self._rebalance_lines.rate_limit_event(event):
             self._write(line)
+
+    def _has_joined_lately(self, caused: m.RebalanceCaused) -> bool:
+        """Whether the member has joined within its timeout. A tenth of that is left for the delay of its join."""
+        if (kept := self._of_groups.get(REBALANCE)) is None:
+            return False
+        events = kept.newest_first(self._now_ms() - caused.timeout_ms * 9 // 10, caused.group, caused.member_id)
+        return any((own.fields["cause"], own.fields["member"]) == ("joined", caused.member_id) for _, own in events)
 
     def record_offset_expiry(self, expiry: m.OffsetsExpired) -> None:
         """Committed offsets of a group have expired."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -19,33 +20,33 @@ from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, TOPIC, Permissions
-from ..machine.figures import build_cluster_summary
+from .cluster_facts import ClusterFacts, ClusterGathering
 from .events_api import get_events
-from .mirror_figures import count_stopped_partitions, describe_all_mirrors
+from .mirror_figures import count_stopped_partitions
 from .queries import Listing, Named, require_topic
 from .service import Monitor
-from .tier_figures import Reports, gather_tiering_reports
+from .tier_figures import Reports
 from .user_rights import UserRights
 
 PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
 _RANKS = {problem: rank for rank, problem in enumerate((*PROBLEMS, ""))}
 # The partitions with problems that the overview names.
 NAMED = 5
-CLIENTS_S = 0.8
+
+SummarizeHealth = Callable[[ClusterFacts, Permissions], dict[str, object]]
 
 
 class ClusterApi:
     """The routes. ``at_ms`` in an answer is when its figures were gathered, so that a client can compute rates."""
 
-    def __init__(self, monitor: Monitor, users: UserRights) -> None:
+    def __init__(
+        self, monitor: Monitor, users: UserRights, gathering: ClusterGathering, summarize_health: SummarizeHealth
+    ) -> None:
         self._users = users
         self._monitor = monitor
         self._now_ms = monitor.peers.system.now_ms
         self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._fetch_log_ends)
-        self._clients = Recent(self._fetch_client_stats)
-        self._tiers = Recent(lambda: gather_tiering_reports(monitor.peers, CLIENTS_S))
-        self._mirrors = Recent(lambda: describe_all_mirrors(monitor))
-        self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
+        self._gathering, self._summarize_health = gathering, summarize_health
         self.routes: list[Route] = [
             Route("/api/overview", Need.READ, self._get_overview, for_users=True),
             Route("/api/topics", Need.READ, self._list_topics, for_users=True),
@@ -57,21 +58,10 @@ class ClusterApi:
         at_ms = self._now_ms()
         return await self._monitor.offsets.gather_log_ends(), at_ms
 
-    async def _fetch_client_stats(self) -> tuple[dict[int, m.LogsDescribed | None], int]:
-        at_ms = self._now_ms()
-        return await self._monitor.offsets.query_nodes(m.DescribeLogs(clients=True), CLIENTS_S), at_ms
-
-    async def _tier_reports(self) -> Reports:
-        return await self._tiers.get_or_refresh() if self._monitor.node_state.image.uses_remote_storage else {}
-
     async def _get_overview(self, call: Call) -> object:
-        asked = self._clients.get_or_refresh(), self._tier_reports(), self._mirrors.get_or_refresh()
-        (answers, at_ms), tiers, mirrors = await asyncio.gather(*asked)
-        node_state = self._monitor.node_state
-        version = (node_state.image.version, node_state.quorum_leader)
-        if self._cluster is None or self._cluster[0] != version:
-            self._cluster = (version, build_cluster_summary(node_state.image, node_state.quorum_leader))
-        rights, whole = self._users.permissions_for(call), self._cluster[1]
+        facts, node_state = await self._gathering.gather_facts(), self._monitor.node_state
+        rights, whole, answers = self._users.permissions_for(call), facts.summary, facts.answers
+        stalled = [place for place in facts.list_stalled_partitions() if rights.allows(DESCRIBE, TOPIC, place[0])]
         cluster = msgspec.structs.asdict(
             whole if rights.access is None else await self._restrict_to_visible(whole, rights)
         )
@@ -83,28 +73,16 @@ class ClusterApi:
         problems = {
             name: {"total": len(cluster[name]), "rows": _first_few_partitions(cluster[name])} for name in PROBLEMS
         }
-        reports = list(filter(None, answers.values()))
-        problems["stalled"] = self._list_stalled_partitions(reports, rights)
-        unreachable = [text for report in reports for text in report.unreachable]
+        first = heapq.nsmallest(NAMED, stalled, key=lambda place: (place[0].startswith("__"), place))
+        problems["stalled"] = {"total": len(stalled), "rows": [{"topic": name, "partition": at} for name, at in first]}
+        unreachable = [text for report in filter(None, answers.values()) for text in report.unreachable]
         cluster["unreachable"] = unreachable[:NAMED] if figures else []
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
         cluster["mirror_stops"] = count_stopped_partitions(node_state.image) if figures else 0
-        cluster["mirror_problems"] = [each.problem for each in mirrors if each.problem][:NAMED] if figures else []
-        overview = {**cluster, **_list_tiering_problems(tiers if figures else {}), **problems, "nodes": nodes}
-        healthy = _is_healthy(overview, has_closed_ports=bool(unreachable))
-        return {**overview, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
-
-    def _list_stalled_partitions(self, reports: list[m.LogsDescribed], rights: Permissions) -> dict[str, Any]:
-        image = self._monitor.node_state.image
-        stalled = [
-            (topic.internal, topic.name, number)
-            for report in reports
-            for topic_id, number in report.stalled
-            if (topic := image.topic_by_id(topic_id)) and rights.allows(DESCRIBE, TOPIC, topic.name)
-        ]
-        rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
-        return {"total": len(stalled), "rows": rows}
+        cluster["mirror_problems"] = [each.problem for each in facts.mirrors if each.problem][:NAMED] if figures else []
+        overview = {**cluster, **_list_tiering_problems(facts.tiers if figures else {}), **problems, "nodes": nodes}
+        return {**overview, **self._summarize_health(facts, rights), "node": node_state.node, "at_ms": facts.at_ms}
 
     async def _visible_topics(self, rights: Permissions) -> list[Topic]:
         """The topics that these rights show."""
@@ -126,10 +104,8 @@ class ClusterApi:
         ]
         rows["reassigning"] = rows["reassigning"] if rights.allows(DESCRIBE, CLUSTER) else []
         losses = cluster.losses if rights.allows(DESCRIBE_CONFIGS, CLUSTER) else []
-        troubled = losses or rows["offline"] or rows["under_replicated"] or self._monitor.node_state.image.fenced
         return replace(
             cluster,
-            healthy=cluster.controller is not None and not troubled,
             topics=len(topics),
             partitions=sum(len(topic.partitions) for topic in topics),
             losses=losses,
@@ -175,7 +151,7 @@ class ClusterApi:
         query = call.parse_query(Named)
         rights = self._users.require_permission(call, DESCRIBE, TOPIC, query.name)
         sizes = rights.allows(DESCRIBE, CLUSTER)
-        (logs, at_ms), reports = await asyncio.gather(self.logs.get_or_refresh(), self._tier_reports())
+        (logs, at_ms), reports = await asyncio.gather(self.logs.get_or_refresh(), self._gathering.gather_tier_reports())
         image = self._monitor.node_state.image
         topic = require_topic(image, query.name)
         tiers = [row for found in reports.values() for row in found.partitions if sizes and row.topic == topic.name]
@@ -218,15 +194,6 @@ def _list_tiering_problems(tiers: Reports) -> dict[str, list[str]]:
         "tiering": [text for found in tiers.values() for text in found.problems][:NAMED],
         "set_aside": [text for found in tiers.values() for text in found.set_aside],
     }
-
-
-def _is_healthy(overview: dict[str, Any], *, has_closed_ports: bool) -> bool:
-    """``overview["healthy"]`` covers only the metadata. A closed port counts also for a user who is not shown it."""
-    has_bad_node = any(node["state"] == "unreachable" or node["disk_full"] for node in overview["nodes"])
-    has_bad_copy = any(overview[name] for name in ("tiering", "mirror_stops", "mirror_problems"))
-    return overview["healthy"] and not (
-        overview["stalled"]["total"] or has_bad_node or has_closed_ports or has_bad_copy
-    )
 
 
 def _with_client_stats(

@@ -28,11 +28,10 @@ from ...metadata.image import Key, MetadataImage
 from ...rules.consumer_protocol import decode_assigned_topics
 from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name, partition_for_group
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC, Permissions
-from .attention_api import finding_to_json
 from .queries import LARGEST, Listing, Named, Query
 from .service import Monitor
 from .user_rights import UserRights
-from .verdicts import Offsets, assess_group_progress, redact_verdicts_for_user
+from .verdicts import DescribeReader, Offsets, assess_group_progress, redact_verdicts_for_user
 
 INDEX_S = 2.0
 # The number of callers with different rights whose rows are kept.
@@ -102,8 +101,14 @@ class _Gathered:
 class GroupsApi:
     """The routes. Standstills and risks come first, and then the largest lag."""
 
-    def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], users: UserRights) -> None:
-        self._users = users
+    def __init__(
+        self,
+        monitor: Monitor,
+        logs: Recent[tuple[dict[Key, m.LogEnds], int]],
+        users: UserRights,
+        describe: DescribeReader,
+    ) -> None:
+        self._users, self._describe = users, describe
         self._monitor = monitor
         self._logs = logs
         self._gathered = Recent(self._gather_offsets)
@@ -191,9 +196,8 @@ class GroupsApi:
         verdicts, hidden, members_hidden = redact_verdicts_for_user(
             assess_group_progress(image, offsets, group), rights
         )
-        findings = list(
-            map(finding_to_json, find_group_problems(query.name, verdicts, group.absent_ms, described=True))
-        )
+        judged = find_group_problems(query.name, verdicts, group.absent_ms, described=True)
+        listed = await self._describe(call, query.name, judged)
         ends = [row.end for row in verdicts]
         owned = Counter(row.member.id for row in verdicts if row.member)
         members = [] if members_hidden else list(map(_make_member, described.members))
@@ -210,7 +214,7 @@ class GroupsApi:
             "may": self._users.allowed_group_actions(call, query.name),
             "committed": None if hidden else sum(row.committed or 0 for row in verdicts),
             "arrived": None if hidden or None in ends else sum(filter(None, ends)),
-            "attention": findings,
+            **listed,
             "at_ms": offsets.at_ms,
         }
 
@@ -265,15 +269,16 @@ def _make_list_entry(
 
 
 def _list_with_row(group: m.GroupPositions, row: GroupRow) -> Listed:
-    order = (row.hidden, not (row.standstill_ms or row.at_risk), row.lag is not None, -(row.lag or 0), row.name)
+    is_urgent = row.standstill_ms or row.at_risk or row.skipped
+    order = (row.hidden, not is_urgent, row.lag is not None, -(row.lag or 0), row.name)
     return Listed(order, row.name, row.topics, group, row.lag, row)
 
 
 def _needs_verdict(entry: tuple[str, int, History]) -> bool:
-    """Whether this partition may stand still or be at risk, or has a lag that no commit tells."""
+    """Whether this partition may stand still, be at risk or have skipped, or has a lag that no commit tells."""
     history = entry[2]
     is_urgent = history.is_regular or history.standstill_ms > 0 or history.silent_ms > 0
-    return is_urgent or history.attempts > 0 or history.began is not None
+    return is_urgent or history.skipped > 0 or history.attempts > 0 or history.began is not None
 
 
 def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:

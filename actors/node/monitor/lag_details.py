@@ -20,6 +20,8 @@ COORDINATOR_S = 1.0
 IDS_MAX = 10_000
 # The most timestamps in one request, and in the cache.
 ASKED_MAX, CACHED_MAX = 2_000, 50_000
+# How long one look goes on asking a node for timestamps. The next look asks for the rest.
+DATING_S = 1.0
 
 Place = tuple[str, int, int]
 
@@ -49,7 +51,7 @@ class LagDetails:
                 if log and history.at_transaction and history.standstill_ms >= STUCK_MS:
                     producers.add(log.open_producer)
 
-        # A reader that works near a deletion then needs a second timestamp, which depends on the first.
+        # A reader that works near a deletion, or hours behind, then needs timestamps that depend on the first.
         for some in (readers, (group for group in readers if any(entry[2].pace for entry in group.histories))):
             await map_in_time_slices(collect_needed_lookups, some)
             await self._date_records(offsets)
@@ -65,9 +67,19 @@ class LagDetails:
             if state := image.partition(*place[:2]):
                 wanted[state.leader].append(place)
         offsets.undated = set()
-        requests = {node: m.DescribeLogs(topics=[], times_of=some[:ASKED_MAX]) for node, some in wanted.items()}
-        for answer in filter(None, await asyncio.gather(*map(self._ask_node, requests, requests.values()))):
-            offsets.timestamps.update(answer.timestamps)
+        await asyncio.gather(*(self._date_at_leader(node, some, offsets.timestamps) for node, some in wanted.items()))
+
+    async def _date_at_leader(self, node: int, places: list[Place], timestamps: dict[Place, int]) -> None:
+        """A worker answers only what it finds in one time slice, so that its clients do not wait. So ask again."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + DATING_S
+        while places and loop.time() < deadline:
+            asked, places = places[:ASKED_MAX], places[ASKED_MAX:]
+            if (answer := await self._ask_node(node, m.DescribeLogs(topics=[], times_of=asked))) is None:
+                return
+            timestamps.update(answer.timestamps)
+            if answer.timestamps:
+                places += [place for place in asked if place not in timestamps]
 
     async def _list_transactions(self) -> tuple[list[m.TransactionEntry], bool]:
         """The transactional ids with the oldest open transaction first, and whether these are all."""

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from logeion.admin_api.shapes import Found, Search
-from logeion.console.search import BUDGET, search_records
+from logeion.console.search import BUDGET, begin_search, search_records
 from logeion.log.formats.txn_index import Ended
 from logeion.log.reading.view import ByteRange, LogView
 from logeion.wire.batch import BatchHeader
@@ -35,7 +35,7 @@ class LogSearch:
         self._state = state
         self._wanted = wanted
         self._question = partial(m.ReadRemote, topic_id=topic_id, partition=wanted.partition, epoch=state.epoch)
-        self._found = Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True)
+        self._found = begin_search(wanted)
         self._chunks: list[m.ChunkCached] = []
         # The aborted transactions of the last batch, if that is remote.
         self._aborted: list[Ended] | None = None
@@ -71,7 +71,9 @@ class LogSearch:
     def _batch_at(self, view: LogView, offset: int) -> ByteRange | None:
         state, self._aborted = self._state, None
         if offset >= state.local_start:
-            return view.locate_batches(offset, 0, end_segment=state.segment, end_position=state.position)
+            return view.locate_batches(
+                offset, 0, end_offset=state.high_watermark, end_segment=state.segment, end_position=state.position
+            )
         for chunk in self._chunks:
             if chunk.start <= offset < chunk.end:
                 with contextlib.suppress(FileNotFoundError):

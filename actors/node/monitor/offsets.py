@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from itertools import starmap
 
 from msgspec.structs import replace
 
 from logeion.admin_api.producers import merge_producer_lists
+from logeion.admin_api.refusals import merge_refusals
 from logeion.admin_api.shapes import ProducerList
 from logeion.console.time_slices import Recent
+from logeion.findings.finding import Finding
 
 from ... import messages as m
 from ...component import Component, handles
@@ -52,6 +54,7 @@ class OffsetsGathering(Component):
         self._disk_full = False
         self.details: LagDetails = LagDetails(peers, self._query_node)
         self.memory: ReaderMemory = ReaderMemory()
+        self.find_locally: Callable[[], Awaitable[list[Finding]]] | None = None
 
     async def gather_cluster_offsets(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
@@ -212,8 +215,15 @@ class OffsetsGathering(Component):
         return None
 
     async def _describe_local_logs(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        if question.warnings:
+            return m.LogsDescribed(logs=[], findings=await self.find_locally() if self.find_locally else [])
         if question.gaps:
             return _merge_out_of_range_fetches((await self.query_processes("gateway", question)).values())
+        if question.refusals:
+            answers = (await self.query_processes("gateway", question)).values()
+            return m.LogsDescribed(
+                logs=[], refusals=merge_refusals(row for answer in answers for row in answer.refusals)
+            )
         if question.producers_of:
             return m.LogsDescribed(logs=[], producers=await self._gather_producers(question))
         if question.clients:

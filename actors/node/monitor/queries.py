@@ -8,6 +8,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 from msgspec import Meta
 
+from logeion.admin_api.selection import DEPTH_MAX, Selection
 from logeion.console.routes import HttpError
 
 from ...metadata.image import MetadataImage, Topic
@@ -19,8 +20,6 @@ LAST = 10**18 - 1
 LARGEST = 5
 # Each field of ``sort``, and each part of its path, costs one pass over the rows.
 SORT_PARTS_MAX = 4
-# Each part of a field's path costs one pass over the value.
-DEPTH_MAX = 16
 Number = Annotated[int, Meta(ge=0, le=LAST)]
 Text = Annotated[str, Meta(max_length=1000)]
 Limit = Annotated[int, Meta(ge=1, le=1000)]
@@ -106,10 +105,16 @@ class Named(Listing, frozen=True, kw_only=True):
 
 
 class Filter(Query, frozen=True, kw_only=True):
-    """The records of a topic that contain a text, and whose values have a field (see ``json_field_matches``)."""
+    """The records of a topic from an offset on, until before another one, that pass the filters of ``Selection``."""
 
     topic: str
     partition: Number | None = None
+    offset: Number = 0
+    end_offset: Number = LAST
+    time_ms: Number | None = None
+    end_time_ms: Number | None = None
+    committed: bool = False
+    key: Text | None = None
     contains: Text = ""
     field: Text = ""
     equals: Text | None = None
@@ -119,6 +124,18 @@ class Filter(Query, frozen=True, kw_only=True):
             raise ValueError("`equals` needs `field`")
         if self.field.count(".") >= DEPTH_MAX:
             raise ValueError(f"`field` has more than {DEPTH_MAX} parts")
+
+    @property
+    def selection(self) -> Selection:
+        return Selection(
+            since_ms=self.time_ms or None,
+            until_ms=self.end_time_ms,
+            key=self.key,
+            contains=self.contains,
+            field=self.field,
+            equals=self.equals,
+            committed=self.committed,
+        )
 
 
 def require_topic(image: MetadataImage, name: str, partition: int | None = None) -> Topic:

@@ -18,14 +18,12 @@ from logeion.progress.verdict import Totals, Verdict, sum_progress
 
 from ... import messages as m
 from ...metadata.image import MetadataImage
-from ...rules.queue_settings import QueueSettings
-from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Permissions
-from .attention_api import finding_to_json
+from ...runtime.cluster.permissions import DESCRIBE, EVERYTHING, GROUP, TOPIC, Permissions
 from .offset_samples import Backlogs
 from .queries import LARGEST, Listing, Named
 from .service import Monitor
 from .user_rights import UserRights
-from .verdicts import assess_queue_progress, redact_verdicts_for_user
+from .verdicts import DescribeReader, assess_queue_progress, has_readable_letters, redact_verdicts_for_user
 
 
 class QueueRow(Totals, gc=False):
@@ -54,8 +52,8 @@ class QueueRow(Totals, gc=False):
 class QueuesApi:
     """The two routes. Standstills, risks and dying jobs come first, and then the most waiting records."""
 
-    def __init__(self, monitor: Monitor, users: UserRights) -> None:
-        self._users = users
+    def __init__(self, monitor: Monitor, users: UserRights, describe: DescribeReader) -> None:
+        self._users, self._describe = users, describe
         self._monitor = monitor
         self._known = Recent(self._fetch_queues)
         self.routes: list[Route] = [
@@ -131,14 +129,14 @@ class QueuesApi:
             return {**add_labels(row, "queue"), "partition": entry.partition, "start": entry.start}
 
         partitions = await map_in_time_slices(partition_row, entries)
-        findings = find_queue_problems(query.name, list(verdicts.values()), described=True)
-        letters = QueueSettings.from_configs(image.config_overrides("group", query.name)).dead_letter_topic
-        sees = letters and rights.allows(DESCRIBE_CONFIGS, GROUP, query.name) and rights.allows(READ, TOPIC, letters)
-        may = ["see_letters"] if sees and Need.RECORDS in call.caller.needs else []
+        has_letters = has_readable_letters(image, rights, query.name)
+        findings = find_queue_problems(query.name, list(verdicts.values()), described=True, has_letters=has_letters)
+        listed = await self._describe(call, query.name, findings)
+        may = ["see_letters"] if has_letters and Need.RECORDS in call.caller.needs else []
         queue = {
             **add_labels(rows[query.name], "queue"),
             "may": may,
-            "attention": list(map(finding_to_json, findings)),
+            **listed,
         }
         return {**queue, **query.paginate(partitions), "complete": backlogs.complete, "at_ms": at_ms}
 

@@ -29,7 +29,9 @@ class _Loss(NamedTuple):
 
     def is_read_again(self, committed: int, rewound: int) -> bool:
         """Whether the group has gone back to the skipped records since the last look. It may have read on since."""
-        is_before = committed != self.committed and 0 <= committed <= self.skipped_from
+        # A client that has jumped still commits what it had fetched before.
+        is_on_its_way = 0 <= self.committed < committed < self.skipped_from
+        is_before = committed != self.committed and 0 <= committed <= self.skipped_from and not is_on_its_way
         return is_before or (rewound > 0 and self.committed - rewound < self.skipped_from + self.offsets)
 
 

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from logeion.admin_api.shapes import Event
+from logeion.findings.finding import Finding, build_command_args
 from logeion.progress.facts import COMMAND_CLIENT
-from logeion.progress.findings import Finding, build_command_args
 from logeion.progress.states import ATTEMPTS
 from logeion.progress.verdict import format_age
 
@@ -38,13 +38,16 @@ _TEXTS: dict[m.Cause, str] = {
 _LEFT_SILENTLY = "{client} has left: it was closed, or has not polled for {timeout_ms} ms (max.poll.interval.ms)"
 
 
-def format_rebalance(caused: m.RebalanceCaused) -> str:
-    """The event's text. What the client has chosen is quoted, so it cannot forge a line or steer a terminal."""
+def format_rebalance(caused: m.RebalanceCaused, *, is_new: bool = False) -> str:
+    """The event's text. What the client has chosen is quoted, so it cannot forge a line or steer a terminal.
+
+    ``is_new``: the member has joined within its ``max.poll.interval.ms``, so that time cannot be why it has left.
+    """
     group = caused.group if caused.group.isprintable() else repr(caused.group)
     client = f"client {caused.client_id!r} at {caused.host}" if caused.host or not caused.detail else "a member"
     if caused.detail:
         return f"group {group} refuses {client}: {caused.detail}"
-    text = _LEFT_SILENTLY if caused.cause == "left" and not caused.reason else _TEXTS[caused.cause]
+    text = _LEFT_SILENTLY if caused.cause == "left" and not (caused.reason or is_new) else _TEXTS[caused.cause]
     text = text.format(client=client, timeout_ms=caused.timeout_ms)
     return f"group {group} rebalances: {text}{_format_reason(caused.reason)}"
 

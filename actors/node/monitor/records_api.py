@@ -8,12 +8,12 @@ from itertools import chain, islice
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from logeion.admin_api.access import Need
+from logeion.admin_api.selection import Whole
 from logeion.admin_api.shapes import Found, Search
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.search import Whole
 
 from ... import messages as m
 from ...lanes.lane import LaneError
@@ -41,8 +41,6 @@ class RecordsQuery(Filter, frozen=True, kw_only=True):
     """``offset``, ``time_ms`` and ``since`` are lower bounds. ``since`` and ``cursor`` come from an earlier answer."""
 
     order: Literal["newest", "oldest"] = "newest"
-    offset: Number = 0
-    time_ms: Number | None = None
     limit: Annotated[int, Meta(ge=1, le=500)] = 50
     since: Offsets = ""
     cursor: Offsets = ""
@@ -190,6 +188,9 @@ class RecordsApi:
                 answer = await monitor.peers.request(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
                 if wanted.field and answer.found.records and not answer.found.by_field:
                     return number, f"node {leader} runs an older release, which cannot filter by a field"
+                needs_selection = wanted.committed or wanted.key is not None or wanted.until_ms is not None
+                if needs_selection and answer.found.records and not answer.found.by_selection:
+                    return number, f"node {leader} runs an older release, which lacks one of these filters"
                 return number, answer
             except LaneError as error:
                 return number, str(error)
@@ -207,11 +208,9 @@ def _build_searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -
         Search(
             partition=number,
             low=max(query.offset, since.get(number, 0), 0 if backward else cursor.get(number, 0)),
-            high=cursor.get(number, LAST) if backward else LAST,
+            high=min(query.end_offset, cursor.get(number, LAST) if backward else LAST),
             backward=backward,
-            contains=query.contains,
-            field=query.field,
-            equals=query.equals,
+            **asdict(query.selection),
             # Most values that name a schema will lack the field.
             limit=min(GATHERED_MAX if query.field and whole_bytes else query.limit, GATHERED_MAX // len(numbers)),
             undecided_max=GATHERED_MAX // len(numbers) if query.contains and whole_bytes else 0,

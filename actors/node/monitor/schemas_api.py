@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from logeion.admin_api.access import Need
 from logeion.admin_api.contains import matches_hex_search
 from logeion.admin_api.fields import json_field_matches
+from logeion.admin_api.selection import Whole
 from logeion.admin_api.shapes import Shown, ShownRecord
 from logeion.console.routes import Call, HttpError, Reply, Route
-from logeion.console.search import Whole
 
 from ... import messages as m
 from ...lanes.lane import LaneError, RefusedError

@@ -91,7 +91,8 @@ class Monitor(Component):
         directory = self.data_dir / f"{image.topics[message.topic_id].name}-{wanted.partition}"
         leader, epoch = m.leader_socket_name(message.topic_id, wanted.partition), partition.leader_epoch
         state = await self.peers.request(node, leader, m.Watch(epoch=epoch, offset=-1), m.Advanced, LEADER_S)
-        low, high = max(wanted.low, state.log_start), min(wanted.high, state.high_watermark)
+        end = min(state.last_stable, state.high_watermark) if wanted.committed else state.high_watermark
+        low, high = max(wanted.low, state.log_start), min(wanted.high, end)
         if message.time_ms is not None:
             question = m.FindOffset(epoch=epoch, timestamp=message.time_ms)
             first = (await self.peers.request(node, leader, question, m.OffsetFound, LEADER_S)).offset
@@ -100,4 +101,4 @@ class Monitor(Component):
         if low < high:
             within = replace(wanted, low=low, high=high)
             found = await LogSearch(self._remote, directory, message.topic_id, state, within).run(self._executor)
-        return m.LogSearched(found=found, end=state.high_watermark)
+        return m.LogSearched(found=found, end=end)

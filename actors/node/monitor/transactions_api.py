@@ -12,18 +12,9 @@ from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_tim
 from ... import messages as m
 from ...metadata.image import Key
 from ...runtime.cluster.permissions import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
-from ...settings.config import Config
 from .queries import Listing
 from .service import Monitor
 from .user_rights import UserRights
-
-# What Kafka adds to the longest timeout before it calls a transaction late.
-PADDING_MS = 300_000
-
-
-def hanging_threshold_ms(config: Config) -> int:
-    """The time without a batch after which an open transaction counts as hanging."""
-    return config.transactions.max_timeout_ms + PADDING_MS
 
 
 class TransactionsApi:

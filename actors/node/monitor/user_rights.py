@@ -113,7 +113,8 @@ class UserRights:
 
     def allowed_group_actions(self, call: Call, name: str) -> list[str]:
         """What the caller may do with this group."""
-        return self._allowed_actions(call.caller, {"reset": (Need.WRITE, READ)}, GROUP, name)
+        actions = {"reset": (Need.WRITE, READ), "see_letters": (Need.RECORDS, DESCRIBE)}
+        return self._allowed_actions(call.caller, actions, GROUP, name)
 
     def _allowed_actions(
         self, caller: Caller, table: dict[str, tuple[Need, Operation]], kind: ResourceType, name: str

@@ -50,7 +50,7 @@ class Confirmation:
         self._lease_s = cluster.config.controller.session_ms / 2000
         self._lease_end = 0.0
         # When ``end_lease`` was last called.
-        self._revoked_at = -1.0
+        self.revoked_at: float = -1.0
         # When the last request that led to a confirmation was sent.
         self._confirmed_at = -1.0
         self._asked_at = -ASK_S
@@ -95,8 +95,8 @@ class Confirmation:
 
     def end_lease(self) -> None:
         """Later fetches need a confirmation that is asked for from now on: other nodes may take this one for killed."""
-        self._revoked_at = self._cluster.loop.time()
-        self._lease_end = min(self._lease_end, self._revoked_at)
+        self.revoked_at = self._cluster.loop.time()
+        self._lease_end = min(self._lease_end, self.revoked_at)
         if self._asking is None:
             # The next fetch renews the lease without the usual pause.
             self._asked_at = -ASK_S
@@ -142,7 +142,7 @@ class Confirmation:
                 return False
             if not await cluster.wait_for_metadata_offset(quorum.committed, timeout_s):
                 return False
-            self._lease_end = began + self._lease_s if began > self._revoked_at else max(self._lease_end, began)
+            self._lease_end = began + self._lease_s if began > self.revoked_at else max(self._lease_end, began)
             self._confirmed_at, self._unanswered_since = began, None
             prompt = cluster.loop.time() <= began + PROMPT_S
             return True

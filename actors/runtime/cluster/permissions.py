@@ -102,11 +102,12 @@ class Access:
 
 
 class Permissions(NamedTuple):
-    """What one client may do. Without ``access`` the client may do everything."""
+    """What one client may do. Without ``access`` the client may do everything. ``on_denied`` learns of each denial."""
 
     access: Access | None = None
     principal: str = ""
     host: str = ""
+    on_denied: Callable[[Operation, ResourceType, str], None] | None = None
 
     def allows(self, operation: Operation, kind: ResourceType, name: str | None = CLUSTER_NAME) -> bool:
         """Whether the client has this permission. Nothing is logged, so lists are filtered with this method."""
@@ -118,6 +119,8 @@ class Permissions(NamedTuple):
         """The error to answer if the client lacks this permission; the denial is logged."""
         if self.access is None or self.allows(operation, kind, name):
             return None
+        if self.on_denied is not None:
+            self.on_denied(operation, kind, name)
         return self.access.record_denial(self.principal, self.host, operation, kind, name)
 
     def create_authorization_error(self, topic: str) -> KafkaError | None:

@@ -2,7 +2,8 @@
 
 A view takes no lock. Each slice compares the file that the view has open with the file that has the name now (one
 ``stat``), so a deletion, a compaction or a truncation is noticed before bytes are returned. Positions come from the
-sparse index and are confirmed by the batch header found there.
+sparse index and are confirmed by the batch header found there. The writer's position of the high watermark counts only
+in a file that compaction has not rewritten.
 """
 
 from __future__ import annotations
@@ -35,12 +36,14 @@ SWEEP_S = 5.0
 class Descriptor:
     """One open file, shared by the slices that point into it; closed when neither cache nor slice needs it."""
 
-    __slots__ = ("_files", "_users", "fd", "identity")
+    __slots__ = ("_files", "_users", "fd", "identity", "may_be_compacted")
 
     def __init__(self, files: Files, path: str) -> None:
         self._files = files
         self.fd: int = files.open(path, os.O_RDONLY)
         self._users = 1
+        # None until ``LogView.may_be_compacted`` has found out.
+        self.may_be_compacted: bool | None = None
         try:
             self.identity: tuple[int, int] = files.device_and_inode(self.fd)
         except OSError:
@@ -176,12 +179,13 @@ class LogView:
         self._bases: SortedList[int] = SortedList()
 
     def locate_batches(
-        self, offset: int, max_bytes: int, *, end_segment: int, end_position: int, log_start: int = 0
+        self, offset: int, max_bytes: int, *, end_offset: int, end_segment: int, end_position: int, log_start: int = 0
     ) -> ByteRange | None:
         """The batches from the one that holds ``offset`` on: at most ``max_bytes``, but at least one whole batch.
 
-        Nothing past byte ``end_position`` of segment ``end_segment`` (where the high watermark lies) is returned; None
-        when nothing lies between. The slice ends with a whole batch (KIP-74 would let it end anywhere). Raises
+        Reading ends at ``end_offset``, the high watermark or the last stable offset; None when nothing lies between.
+        The writer has seen that offset at byte ``end_position`` of segment ``end_segment``, and may have compacted the
+        log since. The slice ends with a whole batch (KIP-74 would let it end anywhere). Raises
         ``OffsetOutOfRangeError`` below ``log_start`` or the first segment, ``StorageError`` that names the file.
         """
         if offset < log_start:
@@ -190,7 +194,7 @@ class LogView:
             self._refresh_segment_list()
         for _attempt in range(4):
             try:
-                return self._find_slice(offset, max_bytes, end_segment, end_position)
+                return self._find_slice(offset, max_bytes, end_offset, end_segment, end_position)
             except FileNotFoundError:
                 # The segment was deleted, compacted or renamed since the last listing: list the directory again.
                 self._refresh_segment_list()
@@ -256,6 +260,19 @@ class LogView:
             self._refresh_segment_list()  # a repair may have brought a segment back
             raise StorageError(f"{self.directory} is damaged: offset {start} is missing", self.directory)
 
+    def may_be_compacted(self, file: Descriptor, segment: int) -> bool:
+        """Whether a compaction may have written this open file of a segment. Raises ``StorageError``.
+
+        A compaction raises the end of the gaps first, and replaces only closed segments. It never changes a file in
+        place, so the answer holds while the file is open.
+        """
+        if file.may_be_compacted is None:
+            has_gaps = segment < gaps.gapless_from_offset(Store(self._files, self.directory), compact=False)
+            if has_gaps:
+                self._refresh_segment_list()
+            file.may_be_compacted = has_gaps and self._bases.bisect_right(segment) < len(self._bases)
+        return file.may_be_compacted
+
     def _offset_after_slice(self, piece: ByteRange, otherwise: int) -> int:
         """The offset of the batch or the segment that follows a slice."""
         base_offset = piece.file.read(8, piece.position + piece.size)
@@ -276,7 +293,8 @@ class LogView:
             )
 
     def close(self) -> None:
-        """Forget this directory's files."""
+        """Forget this directory's files. A truncation may change them before the next read."""
+        self._bases.clear()
         self._descriptors.evict_directory(self.directory)
         if self._own:
             self._descriptors.close()
@@ -289,7 +307,9 @@ class LogView:
         parts = (parse_segment_name(entry.name) for entry in entries)
         self._bases = SortedList(part.base for part in parts if part and part.kind == LOG and not part.state)
 
-    def _find_slice(self, offset: int, max_bytes: int, end_segment: int, end_position: int) -> ByteRange | None:
+    def _find_slice(
+        self, offset: int, max_bytes: int, end_offset: int, end_segment: int, end_position: int
+    ) -> ByteRange | None:
         number = self._bases.bisect_right(offset) - 1
         if number < 0:
             self._refresh_segment_list()
@@ -304,8 +324,11 @@ class LogView:
             try:
                 log = self._descriptors.get_or_open(path)
                 limit = self._files.size(log.fd)
-                if base == end_segment:
-                    limit = min(limit, end_position)
+                if base == end_segment and end_position < limit:
+                    if not self.may_be_compacted(log, base):
+                        limit = end_position
+                    elif (behind := self._locate_batch(log, base, end_offset, limit)) is not None:
+                        limit = behind[0]
                 found = self._locate_batch(log, base, offset, limit)
                 if found is not None:
                     position, size, first = found
@@ -318,7 +341,7 @@ class LogView:
             except OSError as error:
                 raise wrap_os_error(error, "read", path) from error
             # The segment ends before the offset (compaction took its last records): the next one begins after it.
-            number += 1
+            number = self._bases.bisect_right(base)
         return None
 
     def _locate_batch(self, log: Descriptor, base: int, offset: int, limit: int) -> tuple[int, int, int] | None:

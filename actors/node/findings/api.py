@@ -1,0 +1,154 @@
+"""``/api/attention``, which is the list of findings, and the routes of mutes."""
+
+from __future__ import annotations
+
+import asyncio
+
+from logeion.admin_api.access import Need
+from logeion.console.routes import Call, HttpError, Route
+from logeion.console.time_slices import map_in_time_slices
+from logeion.findings.finding import Finding, Subject, finding_to_json
+from logeion.findings.mutes import MUTE, Mute, Muted, NewMute
+from logeion.progress.verdict import format_age
+from logeion.wire.acls import Operation
+from logeion.wire.errors import InvalidConfigError, InvalidRequestError
+
+from ... import messages as m
+from ...lanes.errors import LaneError, RefusedError
+from ...runtime.cluster.permissions import ALTER_CONFIGS, CLUSTER, DESCRIBE
+from ..monitor.queries import Listing, Query, Text
+from ..monitor.service import Monitor
+from ..monitor.user_rights import UserRights
+from .listing import FindingList
+from .source import RESOURCES, Viewer, read_mutes
+
+COMMIT_S, APPLIED_S = 8.0, 0.02
+
+
+class FindingsQuery(Listing, frozen=True):
+    """``muted`` asks for the muted findings in place of the others. ``subject`` and ``name`` ask for those of one."""
+
+    muted: bool = False
+    subject: Subject | None = None
+    name: Text | None = None
+
+
+class FindingsApi:
+    """The routes."""
+
+    def __init__(self, monitor: Monitor, findings: FindingList, users: UserRights) -> None:
+        self._monitor, self._findings, self._users = monitor, findings, users
+        self._now_ms = monitor.peers.system.now_ms
+        self.routes: list[Route] = [
+            Route("/api/attention", Need.READ, self._list_findings, for_users=True),
+            Route("/api/mutes", Need.READ, self._list_mutes, for_users=True),
+            Route("/api/mute/add", Need.WRITE, self._add_mute, for_users=True),
+            Route("/api/mute/remove", Need.WRITE, self._remove_mute, for_users=True),
+        ]
+
+    def _identify_viewer(self, call: Call) -> Viewer:
+        return Viewer(self._users.permissions_for(call), call.caller.needs)
+
+    async def _list_findings(self, call: Call) -> object:
+        query, viewer, now_ms = call.parse_query(FindingsQuery), self._identify_viewer(call), self._now_ms()
+        listed = await self._findings.list_findings(viewer)
+
+        def is_wanted(finding: Finding) -> bool:
+            is_named = query.subject in (None, finding.subject) and query.name in (None, finding.name)
+            return is_named and query.match.lower() in finding.name.lower()
+
+        def make_row(finding: Finding) -> dict[str, object]:
+            return {**finding_to_json(finding), "may_mute": self._may_mute(viewer, finding.subject, finding.name)}
+
+        muted = list(filter(is_wanted, listed.muted))
+        rows = await map_in_time_slices(make_row, muted if query.muted else filter(is_wanted, listed.findings))
+        settling = self._monitor.offsets.memory.is_settling(now_ms)
+        about = {"complete": listed.complete, "settling": settling, "at_ms": now_ms}
+        return {**query.paginate(rows), "muted": len(muted), "mutes": len(self._list_visible_mutes(viewer)), **about}
+
+    async def describe_reader(self, call: Call, name: str, verdicts: list[Finding]) -> dict[str, object]:
+        """The ``DescribeReader``."""
+        listed = await self._findings.describe_reader(self._identify_viewer(call), name, verdicts)
+        return {"attention": [*map(finding_to_json, listed.findings)], "muted": [*map(finding_to_json, listed.muted)]}
+
+    def _list_visible_mutes(self, viewer: Viewer) -> list[Mute]:
+        return [mute for mute in read_mutes(self._monitor).active if self._may_describe(viewer, mute)]
+
+    async def _list_mutes(self, call: Call) -> object:
+        call.parse_query(Query)
+        viewer = self._identify_viewer(call)
+        rows = await map_in_time_slices(
+            lambda mute: {**mute._asdict(), "may_mute": self._may_mute(viewer, mute.subject, mute.name)},
+            self._list_visible_mutes(viewer),
+        )
+        return {"rows": rows, "total": len(rows), "at_ms": self._now_ms()}
+
+    def _may_mute(self, viewer: Viewer, subject: str, name: str) -> bool:
+        """A mute is a setting of all that it may cover."""
+        if Need.WRITE not in viewer.needs or not self._may_describe(viewer, Mute(subject, name)):
+            return False
+        if subject in RESOURCES:
+            return self._may_cover(viewer, ALTER_CONFIGS, subject, name)
+        return viewer.rights.allows(ALTER_CONFIGS, CLUSTER)
+
+    def _may_describe(self, viewer: Viewer, mute: Mute) -> bool:
+        if mute.subject in RESOURCES:
+            return self._may_cover(viewer, DESCRIBE, mute.subject, mute.name)
+        return viewer.may_see(mute.subject, mute.name)
+
+    def _may_cover(self, viewer: Viewer, operation: Operation, subject: str, name: str) -> bool:
+        prefix, star, _ = name.partition("*")
+        if star:
+            return viewer.may_all(self._monitor.node_state.image, operation, RESOURCES[subject], prefix)
+        return viewer.rights.allows(operation, RESOURCES[subject], name)
+
+    def _check_mute(self, call: Call, asked: Muted) -> Mute:
+        subject, name = asked.subject, asked.name
+        if (subject == "cluster") == bool(name):
+            raise HttpError(400, "the cluster has no name" if name else f"the {subject}'s name is missing")
+        if subject == "node" and not name.replace("*", "0").isdecimal():
+            raise HttpError(400, f"a node's name is its number, not {name!r}")
+        if not self._may_mute(self._identify_viewer(call), subject, name):
+            what = f"each {subject} that {name!r} may cover" if subject in RESOURCES else "the cluster"
+            raise HttpError(403, f"this mute needs the permissions DESCRIBE and ALTER_CONFIGS on {what}")
+        return Mute(subject, name)
+
+    async def _add_mute(self, call: Call) -> object:
+        asked = call.parse_body(NewMute)
+        mute = self._check_mute(call, asked)._replace(until_ms=asked.for_ms and self._now_ms() + asked.for_ms)
+        await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=str(mute.until_ms or 0)))
+        self._record_act(call, "muted", mute, f" for {format_age(asked.for_ms) if asked.for_ms else 'good'}")
+        return mute._asdict()
+
+    async def _remove_mute(self, call: Call) -> object:
+        mute = self._check_mute(call, call.parse_body(Muted))
+        if all(mute.key != active.key for active in read_mutes(self._monitor).active):
+            raise HttpError(404, f"there is no mute of {mute.subject} {mute.name!r}", "see `logeion mute ls`")
+        await self._store_change(m.ConfigChange(key=mute.key, operation="delete"))
+        self._record_act(call, "unmuted", mute)
+        return {}
+
+    def _record_act(self, call: Call, verb: str, mute: Mute, more: str = "") -> None:
+        what = f"{mute.subject} {mute.name!r}" if mute.name else "the cluster"
+        named = {"topic" if mute.subject == "topic" else "group": mute.name} if mute.subject in RESOURCES else {}
+        user, host = call.caller.user, call.caller.host
+        self._monitor.chronicle.record_user_action("info", verb, user, host, f"has {verb} {what}{more}", **named)
+
+    async def _store_change(self, change: m.ConfigChange) -> None:
+        """Also deletes the mutes that have ended. Returns once this node has applied the change."""
+        peers, ended = self._monitor.peers, (mute.key for mute in read_mutes(self._monitor).ended)
+        changes = [*(m.ConfigChange(key=key, operation="delete") for key in ended if key != change.key), change]
+        request = m.AlterConfigs(resource=MUTE, name="", changes=changes)
+        try:
+            async with asyncio.timeout(COMMIT_S):
+                done = await peers.request(peers.node, "controller", request, m.ConfigsAltered, COMMIT_S)
+                while self._monitor.node_state.applied < done.committed:
+                    await asyncio.sleep(APPLIED_S)
+        except (LaneError, TimeoutError) as error:
+            code = error.code if isinstance(error, RefusedError) else None
+            if code == InvalidRequestError.code:
+                raise HttpError(409, "the controller runs a release without mutes", "upgrade all nodes") from error
+            if code == InvalidConfigError.code:
+                raise HttpError(409, str(error)) from error
+            hint = "see `logeion cluster health`, and try again"
+            raise HttpError(503, f"the change is not confirmed: {str(error) or 'timed out'}", hint) from error
