@@ -57,7 +57,7 @@ class JobTopics:
     async def publish_status(self, status: RunnerStatus) -> None:
         """Publish a report. The topic is created if it is missing."""
         await self._ensure_topic(self._status, STATUS_SETTINGS)
-        await self._produce_json_record(self._status, status.record_key.encode(), status)
+        await self._produce_json_record(self._status, status.record_key.encode(), jobs.fit_report(status))
 
     async def fetch_latest_orders(self, host: str) -> list[Order]:
         """The newest order of each kind for this host. The topic is created if it is missing."""

@@ -30,13 +30,15 @@ Name = Annotated[str, Meta(pattern=rf"\A{NAME.pattern}\Z")]
 Words = Annotated[str, Meta(max_length=ERROR_MAX, pattern=r"\A[ -~]*\Z")]
 State = Literal["waiting", "starting", "running", "stopping", "paused", "finished", "failed"]
 JobState = Literal["running", "degraded", "paused", "stopped", "unknown"]
+WAITS_FOR_OUTAGE = "waits for an outage to end: its log has the handler's error"
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
     """What Logeion's clients in a program have measured, in records. None is unknown.
 
-    ``failed`` and ``late`` count from the runner's start. ``restoring`` is what is left to read of changelogs.
-    ``handler_ms`` is the mean time for a record.
+    ``failed``, ``late``, ``retries`` and ``dead_letters`` count from the runner's start. ``restoring`` is what is left
+    to read of changelogs. ``handler_ms`` is the mean time for a record. ``outage_s`` is the longest wait for the end of
+    an outage that still goes on.
     """
 
     in_per_s: Amount = 0.0
@@ -46,6 +48,13 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     late: Count = 0
     restoring: Count = 0
     handler_ms: Amount | None = None
+    retries: Count = 0
+    dead_letters: Count = 0
+    outage_s: Count = 0
+
+    def counts(self) -> dict[str, int]:
+        """The figures that add up over time."""
+        return {"failed": self.failed, "late": self.late, "retries": self.retries, "dead_letters": self.dead_letters}
 
 
 def sum_process_metrics(parts: Iterable[Figures | None]) -> Figures | None:
@@ -63,6 +72,9 @@ def sum_process_metrics(parts: Iterable[Figures | None]) -> Figures | None:
         late=min(sum(part.late for part in known), COUNT_MAX),
         restoring=min(sum(part.restoring for part in known), COUNT_MAX),
         handler_ms=round(min(sum(rate * ms for rate, ms in timed) / handled, COUNT_MAX), 3) if handled else None,
+        retries=min(sum(part.retries for part in known), COUNT_MAX),
+        dead_letters=min(sum(part.dead_letters for part in known), COUNT_MAX),
+        outage_s=max(part.outage_s for part in known),
     )
 
 
@@ -75,6 +87,11 @@ class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
     restarts: Count = 0
     last_error: Words = ""
     figures: Figures | None = None
+
+    @property
+    def waits_for_outage(self) -> bool:
+        """Whether a consumer with ``safe=True`` waits for the end of an outage."""
+        return bool(self.figures and self.figures.outage_s)
 
 
 class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,6 +123,14 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
     def alive(self) -> bool:
         """Whether the runner takes orders."""
         return self.state in ("running", "paused")
+
+
+def fit_report(status: RunnerStatus) -> RunnerStatus:
+    """The report, with shorter errors if readers would cut it off. That takes many instances with huge figures."""
+    if len(msgspec.json.encode(status)) <= REPORT_BYTES:
+        return status
+    shorter = [replace(instance, last_error=instance.last_error[: ERROR_MAX // 2]) for instance in status.instances]
+    return replace(status, instances=shorter)
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
@@ -218,6 +243,13 @@ def _job_from_runners(name: str, runners: list[RunnerStatus]) -> Job:
     running = sum(instance.state == "running" for instance in instances)
     wanted = sum(runner.wanted for runner in alive) - sum(instance.state == "finished" for instance in instances)
     problems = [f"{runner.host}: {text}" for runner in runners for text in _runner_problems(runner)]
+    # These come last: an outage hits all hosts, and must not hide what is wrong with one of them.
+    problems += [
+        f"{runner.host}: instance {instance.number} {WAITS_FOR_OUTAGE}"
+        for runner in alive
+        for instance in runner.instances
+        if instance.waits_for_outage
+    ]
     state: JobState = "running" if running >= wanted else "degraded"
     if all(runner.state == "paused" for runner in alive):
         state = "paused" if alive else "stopped"

@@ -24,10 +24,10 @@ _ACTIVE = "Only the active controller counts them; other nodes report 0."
 def _list_reader_rows(prefix: str, label: str) -> list[Row]:
     """The rows that groups and queues have in common."""
     texts = {
-        "overdue_seconds": "The standstill with members, less their usual interval of commits. It stays when they go.",
+        "overdue_seconds": "The standstill of a stuck reader, less its usual interval. Left out while it is a warning.",
         "absent_seconds": "How long a topic that usually has a consumer has had none, once its lag has grown.",
         "present_seconds": "How long that topic has had a consumer. Left out unless it is absent.",
-        "falling_behind_seconds": "How long more records have arrived than the working reader has read.",
+        "falling_behind_seconds": "How long the working reader has lost ground, or its age if it stays hours behind.",
         "time_left_seconds": "The time until retention may delete the oldest unread record of a reader that is behind.",
         "at_risk": "1 if that deletion is near, and the reader will not outrun it; otherwise left out.",
     }
@@ -194,9 +194,17 @@ NODE_METRICS: dict[str, list[Row]] = {
         Row("logeion_actor_handler_seconds_total", "kind", "Time in which actors ran; for a process, its CPU time."),
         Row("logeion_events_total", "kind", "Events that this node has seen."),
     ],
+    "Mutes": [
+        Row("logeion_node_muted", "", "1 if this node is muted. Absent while no node, topic or cluster is."),
+        Row("logeion_muted_alerts", "alert", "1 for each alert of this page whose findings are all muted."),
+    ],
 }
 
 CLUSTER_METRICS: dict[str, list[Row]] = {
+    "Findings": [
+        Row("logeion_findings", "kind,level", "The findings that are not muted."),
+        Row("logeion_muted", "consumergroup,group,mirror,topic,node", "1 for each muted subject. One label names it."),
+    ],
     "Brokers and topics": [
         Row("kafka_brokers", "", "Nodes that are not fenced."),
         Row("kafka_broker_info", "id,address", "1 for each node that is not fenced."),
@@ -300,6 +308,11 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
             "logeion_queue_dead_ratio",
             "group,topic,partition",
             "The share of the whole queue's recent jobs that were rejected or out of attempts, from five such jobs on.",
+        ),
+        Row(
+            "logeion_queue_retired",
+            "group,topic,partition",
+            "1 if the queue has had no worker for so long that its findings have ended; otherwise left out.",
         ),
         *_list_reader_rows("logeion_queue", "group"),
     ],

@@ -8,8 +8,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from logeion.admin_api.contains import has_text, matches_hex_search
-from logeion.admin_api.fields import json_field_matches
+from logeion.admin_api.selection import Whole, schema_framed_parts, searchable_parts
 from logeion.admin_api.shapes import Found, Search, Shown, ShownRecord
 from logeion.log.reading.view import ByteRange
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
@@ -27,8 +26,11 @@ BatchAt = Callable[[int], ByteRange | None]
 """The committed batch that has this offset, else the next batch; None behind the last one."""
 Fate = Callable[[ByteRange, BatchHeader], str]
 """What has become of a batch's transaction."""
-Whole = tuple[bytes, bytes | None]
-"""A key or value, and the header that may name its schema."""
+
+
+def begin_search(wanted: Search) -> Found:
+    """The result before any offset is searched."""
+    return Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True, by_selection=True)
 
 
 def search_records(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = None) -> Found:
@@ -36,7 +38,7 @@ def search_records(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found |
 
     After an error of ``batch_at``, another call with the same ``found`` goes on from there.
     """
-    found = found or Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True)
+    found = found or begin_search(wanted)
     budget = BUDGET * wanted.share
     while found.low < found.high and not _has_reached_limit(found, wanted) and budget > 0:
         batch = _last_batch_in_range(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
@@ -89,15 +91,20 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
         _mark_range_searched(found, wanted, header.base_offset, header.next_offset)
         return BUDGET
     transaction = fate(batch, header) if header.is_transactional else ""
+    if header.is_control:
+        is_hidden = wanted.committed or wanted.has_content_filter
+    else:
+        is_hidden = wanted.committed and transaction == "aborted"
+    decodes_text, decodes_field = bool(wanted.undecided_max), bool(wanted.whole_bytes)
     cost = 0
     for record in reversed(records) if wanted.backward else records:
         cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, searchable_parts(record)))
         if not found.low <= record.offset < found.high:
             continue
-        if not (wanted.contains or wanted.field) or (not header.is_control and may_match_filters(record, wanted)):
+        if not is_hidden and wanted.may_match(record, decodes_text=decodes_text, decodes_field=decodes_field):
             visible = _format_record(record, header, transaction, wanted)
             visible = _attach_raw_bytes(visible, record, wanted, found) if wanted.whole_bytes else visible
-            undecided = bool(wanted.undecided_max) and not record_contains_text(record, wanted)
+            undecided = decodes_text and not wanted.has_raw_text(record, decodes=True)
             lacks_room = any(part and part.problem for part in (visible.key, visible.value))
             if lacks_room and found.records and (wanted.field or undecided or found.undecided):
                 # This record is the first of the next search.
@@ -116,43 +123,6 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
     return cost
 
 
-def record_contains_text(record: Record, wanted: Search) -> bool:
-    """Whether the record has the text ``contains``, as far as that is known without its schemas."""
-    text, parts = wanted.contains, searchable_parts(record)
-    if any(has_text(part, text) for part in parts):
-        return True
-    as_hex = {place for place, part in enumerate(parts) if matches_hex_search(part, text)}
-    if as_hex and wanted.undecided_max:
-        as_hex -= {place for place, whole in enumerate(schema_framed_parts(record)) if whole}
-    return bool(as_hex) or (
-        ": " in text and any(has_text(b": ".join(parts[at : at + 2]), text) for at in range(2, len(parts), 2))
-    )
-
-
-def may_match_filters(record: Record, wanted: Search) -> bool:
-    """Whether the record passes the filters, or may pass them when the node that asks has decoded it."""
-    if (
-        wanted.contains
-        and not (wanted.undecided_max and any(schema_framed_parts(record)))
-        and not record_contains_text(record, wanted)
-    ):
-        return False
-    if not wanted.field or json_field_matches(record.value or b"", wanted.field, wanted.equals):
-        return True
-    return bool(wanted.whole_bytes) and schema_framed_parts(record)[1] is not None
-
-
-def schema_framed_parts(record: Record) -> tuple[Whole | None, Whole | None]:
-    """The key and the value, each with its header, as far as they may name a schema."""
-    from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
-
-    def part_if_framed(data: bytes | None, header: bytes | None) -> Whole | None:
-        return None if data is None or (header is None and (data[:1] != b"\0" or len(data) < 5)) else (data, header)
-
-    headers = dict(record.headers)
-    return part_if_framed(record.key, headers.get(KEY_HEADER)), part_if_framed(record.value, headers.get(VALUE_HEADER))
-
-
 def _read_whole_batch(batch: ByteRange) -> memoryview:
     if batch.size > BATCH_BYTES_MAX:
         raise OversizedError(f"the batch has {batch.size} bytes; use `logeion consume`")
@@ -165,14 +135,6 @@ def decode_batch(data: memoryview, header: BatchHeader) -> list[Record]:
     return decode_batch_records(
         data, header, max_bytes=BATCH_BYTES_MAX, max_records=BATCH_RECORDS_MAX, max_headers=BATCH_HEADERS_MAX
     )
-
-
-def searchable_parts(record: Record) -> list[bytes]:
-    """The bytes of the key, of the value, and of each header's name and value."""
-    parts = [record.key or b"", record.value or b""]
-    for name, value in record.headers:
-        parts += (name.encode(errors="surrogateescape"), value or b"")
-    return parts
 
 
 def _format_record(record: Record, header: BatchHeader, transaction: str, wanted: Search) -> ShownRecord:

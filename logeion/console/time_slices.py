@@ -40,10 +40,10 @@ async def map_in_time_slices(make: Callable[[Item], Result], items: Iterable[Ite
 
 
 class Recent(Generic[Result]):
-    """The recent result of a question to the cluster. Many open consoles share one question."""
+    """The recent result of a question to the cluster. Open consoles share one question, for at least ``kept_s``."""
 
-    def __init__(self, ask: Callable[[], Awaitable[Result]]) -> None:
-        self._ask = ask
+    def __init__(self, ask: Callable[[], Awaitable[Result]], kept_s: float = 0.0) -> None:
+        self._ask, self._kept_s = ask, kept_s
         self._asking: asyncio.Task[Result] | None = None
         self._last: Result | None = None
         self._good_until = -math.inf
@@ -64,7 +64,8 @@ class Recent(Generic[Result]):
     async def _refresh(self, loop: asyncio.AbstractEventLoop) -> Result:
         began = loop.time()
         result = self._last = await self._ask()
-        self._good_until = loop.time() + min(max(REST * (loop.time() - began), REST_MIN_S), REST_MAX_S)
+        rest_s = min(max(REST * (loop.time() - began), REST_MIN_S), REST_MAX_S)
+        self._good_until = loop.time() + max(rest_s, self._kept_s)
         if self._expiry is not None:
             self._expiry.cancel()
         self._expiry = loop.call_later(STALE_S, self._clear_cached_result)

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
-from logeion.admin_api.steering import Tree
+from logeion.admin_api.steering import NodeTree, Tree
 from logeion.cli.actors.tree import fetch_programs
-from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options
+from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, connection_options
 from logeion.cli.kit.hints import given_connection_flags
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.cli.kit.units import Duration
+
+T = TypeVar("T")
 
 # The rows of one request, and how many groups and actors a node is asked for.
 PAGE, MOST = 1000, 100
@@ -49,6 +51,14 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
                 raise
             return None  # the node is of an older release
 
+    def fetch_if_allowed(path: str, shape: type[T]) -> T | None:
+        try:
+            return cluster.get_json(path, shape, limit=MOST)
+        except CliError as error:
+            if error.exit_code != NOT_AUTHORISED:
+                raise
+            return None  # a user sees no actors, and mirrors only with a permission
+
     def fetch_screen() -> screen.Picture:
         overview = cluster.get_json("/api/overview", dict[str, Any])
         topics = cluster.get_json("/api/topics", dict[str, Any], limit=PAGE)
@@ -56,12 +66,12 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
             topics["rows"] += cluster.get_json("/api/topics", dict[str, Any], limit=PAGE, skip=skip)["rows"]
         groups = cluster.get_json("/api/groups", dict[str, Any], limit=MOST)
         queues = cluster.get_json("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
-        mirrors = cluster.get_json("/api/mirrors", dict[str, Any], limit=MOST) if overview.get("has_mirrors") else None
+        mirrors = fetch_if_allowed("/api/mirrors", dict[str, Any]) if overview.get("has_mirrors") else None
         return shown.build_screen(
             overview,
             topics,
             groups,
-            cluster.get_json("/api/tree", Tree, limit=MOST),
+            fetch_if_allowed("/api/tree", Tree) or _build_tree_without_actors(overview),
             queues,
             fetch_programs(cluster),
             mirrors,
@@ -75,3 +85,8 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
     fetch_screen()
     time.sleep(interval_s)
     screen.print_screen_once(fetch_screen())
+
+
+def _build_tree_without_actors(overview: dict[str, Any]) -> Tree:
+    nodes = [NodeTree(node=row["node"], state=row["state"], error="needs a token") for row in overview["nodes"]]
+    return Tree(chaos=False, nodes=nodes, faults=[])

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-import msgspec
 from rich.text import Text
 
 from logeion.admin_api.steering import NodeTree, Tree
@@ -18,7 +17,7 @@ from logeion.cli.kit.findings import format_findings
 from logeion.cli.kit.screen import Picture, align_columns, escaped_text_cell
 from logeion.console.jobs import Figures, Job
 from logeion.console.labels import Reader, label_reader
-from logeion.progress.findings import Finding
+from logeion.findings.finding import findings_from_json
 from logeion.progress.verdict import format_age
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
 
@@ -93,12 +92,11 @@ class Top:
             if row["node"] in trees
         ]
         heads = ("NODE", "STATE", ">LEADS", ">CLIENTS", ">RECORDS/S", ">IN/S", ">OUT/S", ">MEMORY", ">RESTARTS")
-        findings = list(find_cluster_problems(overview))
-        total = len(findings) + (attention["total"] if attention else 0)
-        findings += msgspec.convert(attention["rows"], list[Finding]) if attention else ()
-        is_settling = attention is not None and attention.get("settling", False)
+        # A node of release 0.4.0 has no such list.
+        listed = attention or {"rows": [], "total": 0}
+        findings, total = findings_from_json(listed["rows"]), listed["total"]
         lines = [
-            _format_headline(overview, groups["total"], total > 0 or is_settling),
+            _format_headline(overview, groups["total"], listed),
             *format_fault_lines(tree.faults),
             Text(),
             *align_columns(heads, nodes),
@@ -210,20 +208,6 @@ class Top:
         return Section(("MIRROR", ">COPYING", ">LAG", "", ""), rows, len(rows))
 
 
-def find_cluster_problems(overview: Answer) -> Iterator[Finding]:
-    """The problems of nodes and partitions."""
-    health = ["cluster", "health"]
-    for node in overview["nodes"]:
-        if node.get("disk_full"):
-            title, detail = f"The disk of node {node['node']} is full", "It refuses new records."
-            yield Finding("disk_full", "error", "", title, detail, health)
-    if not overview["healthy"]:
-        facts = [f"Node {node['node']} is {node['state']}." for node in overview["nodes"] if node["state"] != "running"]
-        if partitions := _format_unhealthy_counts(overview):
-            facts.append(f"Partitions: {', '.join(partitions)}.")
-        yield Finding("cluster", "error", "", "The cluster is unhealthy", " ".join(facts), health)
-
-
 def _format_unhealthy_counts(overview: Answer) -> list[str]:
     return [
         f"{total} {name.replace('_', '-')}"
@@ -232,18 +216,23 @@ def _format_unhealthy_counts(overview: Answer) -> list[str]:
     ]
 
 
-def _format_headline(overview: Answer, groups: int, may_have_findings: bool) -> Text:
+def _format_headline(overview: Answer, groups: int, listed: Answer) -> Text:
     facts = _format_unhealthy_counts(overview)
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
     partitions = format_count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
-    health = ("healthy", "bold green") if overview["healthy"] else ("unhealthy", "bold red")
-    if may_have_findings and overview["healthy"]:
-        health = ("nodes healthy", "bold")
-    tiering = "tiered storage fails, " if overview.get("tiering") else ""
+    # The state leaves out what is muted. An older node tells none.
+    if overview.get("state", not overview["healthy"]):
+        health = ("unhealthy", "bold red")
+    elif listed["total"]:
+        health = ("needs attention", "bold red" if listed["rows"][0]["level"] == "error" else "bold yellow")
+    else:
+        is_known = listed.get("complete", True) and not listed.get("settling")
+        health = ("healthy", "bold green") if is_known else ("nodes healthy", "bold")
+    muted = f", {format_count(listed['muted'], 'muted finding')}" if listed.get("muted") else ""
     return Text.assemble(
         health,
-        f": {tiering}{format_count(overview['topics'], 'topic')}, {partitions}, "
-        f"{format_count(groups, 'group')}, {controller}",
+        f": {format_count(overview['topics'], 'topic')}, {partitions}, "
+        f"{format_count(groups, 'group')}, {controller}{muted}",
     )
 
 

@@ -12,7 +12,7 @@ from logeion.admin_api.steering import ActorDetail, Fault, NodeTree, Tree
 from logeion.cli.kit.common import format_count, format_size
 from logeion.cli.kit.screen import align_columns, escaped_text_cell
 from logeion.cli.kit.units import format_duration
-from logeion.console.jobs import Job, RunnerStatus
+from logeion.console.jobs import WAITS_FOR_OUTAGE, Job, RunnerStatus
 
 HEADS = ("ACTOR", "STATE", ">EPOCH", ">RESTARTS", ">WAITING", ">MEMORY")
 # The width of all columns but the first, and the least width of the first.
@@ -95,7 +95,8 @@ def _runner_rows(name: str, runner: RunnerStatus) -> Iterator[_Row]:
         branch, below = ("└ ", "  ") if instance is runner.instances[-1] else ("├ ", "│ ")
         first = Text.assemble((branch, "dim"), escaped_text_cell(f"{name}.{runner.host}.{instance.number}"))
         restarts = escaped_text_cell(instance.restarts, "bold yellow" if instance.restarts else "dim")
-        yield [first, state_cell(instance.state), Text(), restarts, *blank], below, instance.last_error
+        error = "; ".join(filter(None, (WAITS_FOR_OUTAGE if instance.waits_for_outage else "", instance.last_error)))
+        yield [first, state_cell(instance.state), Text(), restarts, *blank], below, error
 
 
 def _actor_rows(children: Mapping[str | None, list[ActorDetail]], parent: str | None, guides: str) -> Iterator[_Row]:

@@ -261,7 +261,9 @@ async def _fetch_quorum(operations: Operations) -> QuorumState | None:
 @output_option
 @connection_options
 def describe(output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show the cluster's id, size, features and metadata quorum."""
+    """Show the cluster's id, size, features and metadata quorum, and what needs attention."""
+    from logeion.cli.admin.group_progress import fetch_attention_briefly
+    from logeion.cli.admin.judgement import print_findings
 
     async def fetch_cluster_details(cluster: Cluster) -> tuple[Health, QuorumState | None, list[Feature]]:
         from logeion.cli.lifecycle.health import check_health
@@ -272,10 +274,12 @@ def describe(output: str, bootstrap: str, timeout_s: float) -> None:
 
     found, quorum, features = run_with_cluster_client(bootstrap, timeout_s, fetch_cluster_details)
     levels = {feature.name: feature.level for feature in features}
+    attention = fetch_attention_briefly(bootstrap, timeout_s)
     if output == "json":
         voters = None if quorum is None else [voter.node for voter in quorum.voters]
         epoch = None if quorum is None else quorum.epoch
-        print_json({**_health_to_dict(found), "voters": voters, "controller_epoch": epoch, "features": levels})
+        more = {"voters": voters, "controller_epoch": epoch, "features": levels}
+        print_json({**_health_to_dict(found), **more, **attention.to_json()})
         return
     rows = [
         ("cluster", found.cluster_id),
@@ -289,6 +293,7 @@ def describe(output: str, bootstrap: str, timeout_s: float) -> None:
         *((name, level or None) for name, level in levels.items()),
     ]
     print_table(["what", "value"], rows)
+    print_findings(*attention)
 
 
 # Leaders and replicas ---------------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from logeion.cli.admin.delete_offsets import delete_offsets
+from logeion.cli.admin.letters import letters, redrive
 from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
 from logeion.cli.admin.targets import parse_time_option, reset_target_options, yes_or_preview_option
 from logeion.cli.kit.common import (
@@ -118,7 +119,12 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """
     import msgspec
 
-    from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
+    from logeion.cli.admin.group_progress import (
+        Attention,
+        NodeHistory,
+        assess_partition_progress,
+        with_failed_partition_rows,
+    )
     from logeion.cli.admin.judgement import format_time_left, print_findings, print_judged_table
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
     from logeion.progress.findings import find_group_problems
@@ -129,10 +135,13 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     known = node.fetch_group_progress((name,)).get(name)
     rows = with_failed_partition_rows(rows, known)
     judged = assess_partition_progress(info, rows, known)
-    findings = list(find_group_problems(name, judged.partitions, judged.absent_ms, described=True))
+    # Without the node, the offsets alone show some problems.
+    attention = node.fetch_group_attention(name) or Attention(
+        find_group_problems(name, judged.partitions, judged.absent_ms, described=True)
+    )
     rebalances = node.fetch_rebalances(name)
     if output == "json":
-        more = msgspec.to_builtins({"attention": findings, "rebalances": rebalances})
+        more = attention.to_json() | {"rebalances": msgspec.to_builtins(rebalances)}
         print_json(_group_to_dict(info, rows, judged.partitions) | more)
         return
     print_out(
@@ -141,7 +150,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in judged.partitions)}"
         + format_time_left(sum_progress(judged.partitions))
     )
-    print_findings(findings)
+    print_findings(*attention)
     columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
     if stdout_is_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
         columns.remove("member")
@@ -395,3 +404,5 @@ def delete(names: tuple[str, ...], idle: bool, yes: bool, output: str, bootstrap
 
 
 group.add_command(delete_offsets)
+group.add_command(letters)
+group.add_command(redrive)

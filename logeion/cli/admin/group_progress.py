@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import itertools
+import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
-from urllib.parse import urlencode
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import urlencode, urlsplit
 
+import click
 import msgspec
 
 from logeion.admin_api.shapes import Event
@@ -17,6 +19,7 @@ from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.steering import OTHERS_S
 from logeion.client.admin.groups import GroupInfo
+from logeion.findings.finding import Finding, finding_to_json, findings_from_json
 from logeion.progress.facts import Member
 from logeion.progress.verdict import (
     NO_HISTORY,
@@ -32,6 +35,8 @@ T = TypeVar("T")
 
 # A firewall may drop the connection to the admin port, and the command works without it.
 CONNECT_S, ANSWER_S = 2.0, 6.0
+# The wait for that connection if the command only adds findings to its output.
+BRIEF_S = 0.3
 REBALANCES_SHOWN = 6
 PAGE = 1000
 
@@ -44,16 +49,38 @@ class _Events(msgspec.Struct):
     events: list[Event]
 
 
+class _Findings(msgspec.Struct):
+    rows: list[dict[str, object]]
+    muted: int = 0
+
+
+class Attention(NamedTuple):
+    """A part of the node's list of findings, and the number of the muted findings there."""
+
+    findings: Sequence[Finding] = ()
+    muted: int = 0
+
+    def to_json(self) -> dict[str, object]:
+        """The fields of a command's JSON."""
+        return {"attention": list(map(finding_to_json, self.findings)), "muted": self.muted}
+
+
+def read_reader_attention(answer: dict[str, Any]) -> Attention:
+    """The findings in the answer of ``/api/group`` or ``/api/queue``."""
+    return Attention(findings_from_json(answer.get("attention", [])), len(answer.get("muted", ())))
+
+
 class NodeHistory:
     """Asks the admin HTTP. Kafka, an older node, a closed port or a missing right give no answer, and no error."""
 
-    def __init__(self, bootstrap: str, timeout_s: float) -> None:
+    def __init__(self, bootstrap: str, timeout_s: float, connect_s: float = CONNECT_S) -> None:
         self._node: AdminNode | None = None
         self.has_failed: bool = False
         """Whether a node that was reachable has not answered."""
-        with suppress(CliError):
+        # The profile's TLS settings may be unusable, and needed for nothing but the admin port.
+        with suppress(click.ClickException):
             nodes = discover_admin_nodes(bootstrap, min(timeout_s, ANSWER_S), patience_s=OTHERS_S)
-            self._node = _find_reachable_node(nodes)
+            self._node = _find_reachable_node(nodes, connect_s)
 
     def _get_json(self, path: str, shape: type[T], **query: object) -> T | None:
         if self._node is not None:
@@ -73,6 +100,16 @@ class NodeHistory:
         """The node's judgement of each group that it watches."""
         groups = self.fetch_group_progress(()).items()
         return {name: sum_progress(group.partitions) for name, group in groups if not is_receipt_group(name)}
+
+    def fetch_attention(self, **subject: str) -> Attention | None:
+        """The findings of the ``subject`` with this ``name``, or all."""
+        answer = self._get_json("/api/attention", _Findings, **subject, limit=PAGE)
+        return Attention(findings_from_json(answer.rows), answer.muted) if answer else None
+
+    def fetch_group_attention(self, name: str) -> Attention | None:
+        """The group's findings, with the commands that go beyond its description."""
+        answer = self._get_json("/api/group", dict[str, Any], name=name, limit=1)
+        return read_reader_attention(answer) if answer and "attention" in answer else None
 
     def fetch_queues(self) -> dict[str, dict[str, Any]]:
         """The rows of ``/api/queues``, by name."""
@@ -97,10 +134,18 @@ class NodeHistory:
         return answer.events if answer else []
 
 
-def _find_reachable_node(nodes: list[AdminNode]) -> AdminNode | None:
-    deadline = time.monotonic() + 2 * CONNECT_S
+def fetch_attention_briefly(bootstrap: str, timeout_s: float, **subject: str) -> Attention:
+    """``NodeHistory.fetch_attention`` for a command that needs nothing else of the admin port."""
+    return NodeHistory(bootstrap, timeout_s, BRIEF_S).fetch_attention(**subject) or Attention()
+
+
+def _find_reachable_node(nodes: list[AdminNode], connect_s: float) -> AdminNode | None:
+    deadline = time.monotonic() + 2 * connect_s
     for node in nodes:
-        with suppress(CliError):
+        with suppress(CliError, OSError):
+            # The kernel accepts at once, also for a node that is too busy to answer within ``connect_s``.
+            where = urlsplit(node.url)
+            socket.create_connection((where.hostname, where.port or 0), connect_s).close()
             node.request("/livez", timeout_s=CONNECT_S)
             return node
         if time.monotonic() >= deadline:

@@ -8,11 +8,11 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from logeion.cli.kit.common import print_table
-from logeion.cli.kit.hints import given_connection_flags
-from logeion.cli.kit.terminal import print_out
+from logeion.cli.kit.common import format_count, print_table
+from logeion.cli.kit.hints import format_cli_command, given_connection_flags
+from logeion.cli.kit.terminal import print_err, print_out
 from logeion.console.labels import Reader, format_labels
-from logeion.progress.findings import Finding
+from logeion.findings.finding import Finding
 from logeion.progress.verdict import Totals, format_age
 
 Judged = Totals | Mapping[str, Any]
@@ -54,11 +54,13 @@ def format_time_left(judged: Judged) -> str:
     return f", {format_age(fields['time_left_ms'])} left by retention.{'bytes' if fields['limit'] == 'size' else 'ms'}"
 
 
-def print_findings(findings: Sequence[Finding]) -> None:
-    """Print all findings, if there are any."""
+def print_findings(findings: Sequence[Finding], muted: int = 0, head: str = "NEEDS ATTENTION") -> None:
+    """Print all findings, if there are any, and the number of the muted ones."""
     if findings:
         from logeion.cli.kit import screen
         from logeion.cli.kit.findings import format_findings
 
         print_out("")
-        screen.print_screen_once(partial(format_findings, findings, len(findings), given_connection_flags()))
+        screen.print_screen_once(partial(format_findings, findings, len(findings), given_connection_flags(), head=head))
+    if muted:
+        print_err(f"{format_count(muted, 'muted finding')}: see `{format_cli_command('mute ls')}`")

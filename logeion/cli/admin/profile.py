@@ -12,7 +12,15 @@ import click
 import javaproperties
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import NOT_FOUND, CliError, output_option, parse_key_values, print_json, print_table
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    convert_units,
+    output_option,
+    parse_key_values,
+    print_json,
+    print_table,
+)
 from logeion.cli.kit.paths import expand_user_path
 from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal
 from logeion.profile_files import ADDRESS_KEYS, is_profile_name
@@ -67,7 +75,7 @@ def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ..
     """
     from logeion.client.profile_keys import to_dotted_key
 
-    typed = parse_key_values(pairs, "property") | {key: _prompt_for_secret(key) for key in ask}
+    typed = convert_units(parse_key_values(pairs, "property")) | {key: _prompt_for_secret(key) for key in ask}
     profiles.Profile(name, typed).client_settings(strict=True)
     properties = dict(profiles.load_profile(name).properties) if name in profiles.list_profile_names() else {}
     for layer in (profiles.load_profile(file).properties if file else {}, typed):

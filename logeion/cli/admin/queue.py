@@ -7,8 +7,14 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.cli.admin.letters import letters, redrive
 from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
-from logeion.cli.admin.targets import parse_time_option, reset_target_options, yes_or_preview_option
+from logeion.cli.admin.targets import (
+    confirm_previewed_change,
+    parse_time_option,
+    reset_target_options,
+    yes_or_preview_option,
+)
 from logeion.cli.kit.common import (
     CliError,
     confirm_or_abort,
@@ -18,20 +24,17 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
-    print_target_cluster,
     run_with_admin_client,
     run_with_cluster_client,
     yes_option,
 )
 from logeion.cli.kit.hints import format_cli_command
-from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
+from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue
     from logeion.client.admin.groups import GroupInfo
-    from logeion.client.admin.letters import DeadLetter
     from logeion.client.admin.queues import Backlog
-    from logeion.client.admin.redrive import Redriven
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
 
@@ -130,11 +133,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     counts the jobs that retention or a trim has deleted undone. A count that the broker does not report within a second
     is shown as unknown. Ages, states and findings need the admin HTTP.
     """
-    import msgspec
-
-    from logeion.cli.admin.group_progress import NodeHistory
+    from logeion.cli.admin.group_progress import NodeHistory, read_reader_attention
     from logeion.cli.admin.judgement import format_time_left, print_findings, print_judged_table, select_fields
-    from logeion.progress.findings import Finding
 
     async def fetch_queue_and_backlog(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
         return await _require_queue(admin, name), await admin.queue_backlog(name)
@@ -157,21 +157,21 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             "Give the topic a retention.ms above the longest wait of a job"
         )
     known = NodeHistory(bootstrap, timeout_s).fetch_queue(name)
-    findings = msgspec.convert(known.get("attention", []), list[Finding])
+    attention = read_reader_attention(known)
     partitions = {(row["name"], row["partition"]): row for row in known.get("rows", ())}
     judged = [(row, partitions.get((row["topic"], row["partition"]), {})) for row in rows]
     if output == "json":
         about = {"queue": name, "state": info.state, "coordinator": info.coordinator}
         totals = {**_sum_backlogs(backlog.values()), **select_fields(known, "queue")}
         rows = [row | select_fields(fields, "queue") for row, fields in judged]
-        more = {"workers": workers, "partitions": rows, "attention": msgspec.to_builtins(findings)}
+        more = {"workers": workers, "partitions": rows, **attention.to_json()}
         print_json(about | totals | more)
         return
     print_out(
         f"{name}: {info.state}, {format_count(len(workers), 'worker')}, coordinated by node {info.coordinator}"
         + format_time_left(known)
     )
-    print_findings(findings)
+    print_findings(*attention)
     lines = [(list(row.values()), fields) for row, fields in judged]
     print_judged_table(["topic", "partition", "start", *FIGURES], lines, "queue")
     if workers:
@@ -241,7 +241,7 @@ def reset(
         print_table(columns, rows)
     if not moves:
         print_err(f"queue {name!r} has not read any topic yet; name topics with -t")
-    elif yes := _confirm_change(yes, output, "Move the start?", "move the start"):
+    elif yes := confirm_previewed_change(yes, output, "Move the start?", "move the start"):
         offsets = {where: new for where, (_, new) in moves.items()}
         run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.reset_queue(name, offsets))
     if output == "json":
@@ -252,14 +252,6 @@ def reset(
                 "partitions": [dict(zip(columns, row, strict=True)) for row in rows],
             }
         )
-
-
-def _confirm_change(yes: bool, output: str, question: str, action: str) -> bool:
-    print_target_cluster()
-    if yes or (output != "json" and stdin_is_terminal() and stdout_is_terminal() and click.confirm(question)):
-        return True
-    print_err(f"nothing was changed; add --yes to {action}")
-    return False
 
 
 @queue.command()
@@ -290,100 +282,5 @@ def delete(
     )
 
 
-@queue.command()
-@click.argument("name")
-@click.option(
-    "-n",
-    "--limit",
-    type=click.IntRange(min=1),
-    default=20,
-    show_default=True,
-    metavar="N",
-    help="Show at most N letters.",
-)
-@output_option
-@connection_options
-def letters(name: str, limit: int, output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the newest dead letters of queue NAME, and why each job died."""
-    import msgspec
-
-    async def fetch_dead_letters(admin: Admin) -> list[DeadLetter]:
-        await _require_queue(admin, name)
-        return await admin.dead_letters(name, limit=limit)
-
-    found = run_with_admin_client(bootstrap, timeout_s, fetch_dead_letters)
-    if output == "json":
-        print_json(msgspec.to_builtins(found))
-        return
-    states = {True: "redriven", False: "dead", None: None}
-    rows = [
-        (row.topic, row.partition, row.offset, row.delivery_count, states[row.redriven], _format_failure_reason(row))
-        for row in found
-    ]
-    print_table(["topic", "partition", "offset", "attempts", "state", "reason"], rows)
-
-
-def _format_failure_reason(letter: DeadLetter) -> str:
-    text, attempt = ": ".join(filter(None, (letter.exception, letter.reason))), letter.reason_delivery_count
-    return f"{text} (attempt {attempt})" if text and attempt != letter.delivery_count else text or letter.message
-
-
-@queue.command()
-@click.argument("name")
-@click.option("--to", "topic", metavar="TOPIC", help="Send the jobs to this topic.  [default: each job's own]")
-@click.option("-n", "--limit", type=click.IntRange(min=1), metavar="N", help="Send at most N jobs.")
-@click.option("--force", is_flag=True, help="Send even if other groups read the topic, or if it is compacted.")
-@yes_or_preview_option
-@output_option
-@connection_options
-def redrive(
-    name: str,
-    topic: str | None,
-    limit: int | None,
-    force: bool,
-    yes: bool,
-    output: str,
-    bootstrap: str,
-    timeout_s: float,
-) -> None:
-    """Send the dead letters of queue NAME back as new records. The letters stay, and a group marks the sent ones."""
-
-    async def plan_redrive(cluster: Cluster) -> tuple[Redriven, list[str]]:
-        from logeion.client.admin.admin import Admin
-        from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
-
-        admin = Admin(cluster)
-        await _require_queue(admin, name)
-        found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
-        if found.sent:
-            await warn_of_expired_position(cluster, name, warn)
-        return found, [] if force else await find_redrive_side_effects(cluster, name, found.sent, warn)
-
-    def warn(text: str) -> None:
-        print_err(f"warning: {text}")
-
-    result, harms = run_with_cluster_client(bootstrap, timeout_s, plan_redrive)
-    if harms:
-        raise CliError(
-            f"nothing was sent: {'; '.join(harms)}",
-            "add --force to send anyway, or --to TOPIC for a topic that only this queue reads",
-        )
-    if output != "json":
-        print_table(["topic", "jobs"], sorted(result.sent.items()))
-    if not result.sent and not result.empty:
-        print_err(f"queue {name!r} has no new dead letters")
-    elif yes := _confirm_change(yes, output, "Send these jobs?", "send the jobs"):
-        planned = sum(result.sent.values()) + result.empty
-        result = run_with_admin_client(
-            bootstrap, timeout_s, lambda admin: admin.redrive_queue(name, to=topic, limit=planned)
-        )
-    if output == "json":
-        print_json({"queue": name, "done": yes and bool(result.sent), "sent": result.sent, "empty": result.empty})
-    elif yes and result.sent:
-        print_out(f"sent {format_count(sum(result.sent.values()), 'job')}")
-    if result.empty:
-        copying = format_cli_command("queue config", name, "--set", "errors.deadletterqueue.copy.record.enable=true")
-        raise CliError(
-            f"{format_count(result.empty, 'dead letter')} cannot be sent: no copy of the job, and the original is gone",
-            f"`{copying}` keeps copies",
-        )
+queue.add_command(letters)
+queue.add_command(redrive)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -21,12 +19,12 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
+from logeion.cli.kit.units import parse_bytes
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
 
 _TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
-_FACTORS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "ki": 2**10, "mi": 2**20, "gi": 2**30}
 
 
 @click.group()
@@ -56,10 +54,10 @@ def _entity_from_options(default: tuple[str, ...], **names: str | None) -> dict[
 
 
 def _parse_quota_value(key: str, text: str) -> float:
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([kmg]i?|)b?", text.lower())
-    if found is None:
-        raise click.UsageError(f"{key}={text!r}: write a number, such as 50, 10MB or 512KiB")
-    return float(Decimal(found[1]) * _FACTORS[found[2]])
+    try:
+        return float(parse_bytes(text))
+    except ValueError:
+        raise click.UsageError(f"{key}={text!r}: write a number, such as 50, 10MB or 512KiB") from None
 
 
 @quota.command("set")

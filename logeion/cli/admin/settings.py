@@ -20,7 +20,11 @@ def settings_options(command: F) -> F:
         "--unset", multiple=True, metavar="KEY", help="Reset a setting to its default; may be repeated."
     )(command)
     return click.option(
-        "--set", "changes", multiple=True, metavar="KEY=VALUE", help="Change a setting; may be repeated."
+        "--set",
+        "changes",
+        multiple=True,
+        metavar="KEY=VALUE",
+        help="Change a setting; may be repeated. Times and sizes take units, such as 7d or 10GB.",
     )(command)
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import click
 
-from logeion.cli.kit.common import F, parse_timestamp_ms
+from logeion.cli.kit.common import F, parse_timestamp_ms, print_target_cluster
+from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
 
 _OPTIONS = (
     click.option(
@@ -39,3 +40,12 @@ def parse_time_option(text: str | None, option: str = "--to-time", warn_below: f
         raise click.UsageError(
             f"{option} {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"
         ) from None
+
+
+def confirm_previewed_change(yes: bool, output: str, question: str, action: str) -> bool:
+    """Whether to make the change that was shown."""
+    print_target_cluster()
+    if yes or (output != "json" and stdin_is_terminal() and stdout_is_terminal() and click.confirm(question)):
+        return True
+    print_err(f"nothing was changed; add --yes to {action}")
+    return False

@@ -1,4 +1,4 @@
-"""``logeion topic``: create, list, describe, configure, grow, trim and delete topics."""
+"""``logeion topic``: create, list, describe, configure, grow, copy, trim and delete topics."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import click
 
 from logeion.cli.admin.producers import producers
 from logeion.cli.admin.settings import check_unset_keys, parse_setting_changes, print_settings, settings_options
+from logeion.cli.admin.topic_copy import copy_topic
 from logeion.cli.admin.trim import trim
 from logeion.cli.kit.common import (
     CliError,
@@ -30,7 +31,7 @@ from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
-    from logeion.client.admin.admin import ConfigValue
+    from logeion.client.admin.admin import Admin, ConfigValue
     from logeion.client.admin.operations import PartitionState
     from logeion.client.admin.sizes import TopicSize
     from logeion.client.net.cluster import Cluster
@@ -51,9 +52,10 @@ TIER_COLUMNS = {
 
 @click.group()
 def topic() -> None:
-    """Create, list, describe, configure, grow, trim and delete topics."""
+    """Create, list, describe, configure, grow, copy, trim and delete topics."""
 
 
+topic.add_command(copy_topic)
 topic.add_command(producers)
 topic.add_command(trim)
 
@@ -69,7 +71,15 @@ topic.add_command(trim)
     type=click.IntRange(min=1),
     help="The replicas of each partition.  [default: the broker's]",
 )
-@click.option("-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting; may be repeated.")
+@click.option(
+    "-c",
+    "--config",
+    "configs",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="A setting, such as retention.ms=7d; may be repeated.",
+)
+@click.option("--if-not-exists", is_flag=True, help="Leave an existing topic as it is, and warn if it differs.")
 @output_option
 @connection_options
 def create(
@@ -77,6 +87,7 @@ def create(
     partitions: int | None,
     replication_factor: int | None,
     configs: tuple[str, ...],
+    if_not_exists: bool,
     output: str,
     bootstrap: str,
     timeout_s: float,
@@ -98,8 +109,8 @@ def create(
         admin = Admin(cluster)
         for name in dict.fromkeys(names):
             try:
-                await admin.create_topic(
-                    name, partitions=partitions or -1, replication_factor=replication_factor or -1, configs=settings
+                is_new = await _create_topic(
+                    admin, name, partitions or -1, replication_factor or -1, settings, if_not_exists
                 )
                 info = None
                 # The permission to create a topic does not include that to describe it.
@@ -111,11 +122,8 @@ def create(
             unknown: dict[str, object] = {"topic": name, "topic_id": None, "internal": False, "partitions": None}
             created.append(_topic_to_dict(info) if info else unknown)
             if output != "json":
-                print_out(
-                    f"created {name} with {format_count(len(info.partitions), 'partition')}"
-                    if info
-                    else f"created {name}"
-                )
+                size = f" with {format_count(len(info.partitions), 'partition')}" if info else ""
+                print_out(f"created {name}{size}" if is_new else f"{name} exists{size}")
 
     run_with_cluster_client(bootstrap, timeout_s, create_topics)
     if output == "json" and len(names) > 1:
@@ -123,6 +131,25 @@ def create(
     elif output == "json" and created:
         print_json(created[0])
     show_errors_raise_last(failed)
+
+
+async def _create_topic(
+    admin: Admin, name: str, partitions: int, replication_factor: int, settings: dict[str, str], exist_ok: bool
+) -> bool:
+    """Whether the topic is new. Raises KafkaError."""
+    from logeion.client.admin.admin import describe_topic_differences
+    from logeion.errors import TopicAlreadyExistsError
+
+    try:
+        await admin.create_topic(name, partitions=partitions, replication_factor=replication_factor, configs=settings)
+    except TopicAlreadyExistsError:
+        if not exist_ok:
+            raise
+        await admin.create_topic(name, exist_ok=True)  # waits for the leaders, if another command has just created it
+        if warning := await describe_topic_differences(admin, name, partitions, replication_factor, settings):
+            print_err(f"warning: {warning}")
+        return False
+    return True
 
 
 @topic.command()
@@ -167,12 +194,15 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show the partitions of topic NAME. An eligible replica may lead although it is not in sync.
+    """Show the partitions of topic NAME, and its findings. An eligible replica may lead although it is not in sync.
 
     A stalled partition takes no records, because its leader's disk is full, fails or hangs.
 
     A tiered topic also shows the offsets and sizes of both tiers, to a user who may describe the cluster.
     """
+    from logeion.cli.admin.group_progress import fetch_attention_briefly
+    from logeion.cli.admin.judgement import print_findings
+
     tiers: dict[int, PartitionTiers] = {}
     stalled: set[int] = set()
 
@@ -216,6 +246,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         return info, partitions, least, starts, ends
 
     info, partitions, least, starts, ends = run_with_cluster_client(bootstrap, timeout_s, fetch_topic_details)
+    attention = fetch_attention_briefly(bootstrap, timeout_s, subject="topic", name=name)
     columns = TIER_COLUMNS if tiers else {}
 
     def tier_columns(partition: PartitionState) -> dict[str, int | None]:
@@ -241,7 +272,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             }
             for partition in partitions
         ]
-        print_json(described)
+        print_json(described | attention.to_json())
         return
     print_table(
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "state", "start", "end", *columns.values()],
@@ -264,6 +295,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             for partition in partitions
         ],
     )
+    print_findings(*attention)
     if stalled:
         print_err(
             f"warning: a stalled leader's disk is full, fails or hangs: see `{format_cli_command('cluster health')}`"

@@ -136,6 +136,7 @@ def restore(
     from logeion.cli.backups.processors import Processors
     from logeion.cli.backups.restore import Restore, existing_topic_names
     from logeion.cli.backups.shared import find_missing_users
+    from logeion.cli.kit.copies import find_too_few_copies
     from logeion.client.admin.admin import Admin
 
     print_target_cluster()
@@ -163,8 +164,13 @@ def restore(
         job = Restore(cluster, folder, wanted, shared, processors)
         await job.check_preconditions()
         users = [user for user in await find_missing_users(Admin(cluster), shared) if user.name in known]
+        few = await find_too_few_copies(cluster, {topic.name: topic.replicas for topic in wanted})
+        if few is not None:
+            print_err(f"warning: the restore makes {few.found}; --replicas {few.wanted} would make enough")
         if not dry_run:
             await job.run(known, largest)
+            if few is not None:
+                print_err(f"warning: the restore has made {few.found}; {few.cure}")
         print_out(
             f"{'would restore' if dry_run else 'restored'} "
             f"{_format_summary(wanted, replace(shared, users=users), 'user')}"

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import click
 
 from logeion.cli.generate.reader_alerts import READER_ALERTS
+from logeion.findings.kinds import DISK_FREE_SHARE, ERROR_DAYS, KINDS, LABELS, WARNING_DAYS
 
 RULES_FILE = "logeion-rules.yml"
 # The labels that tell the targets of one job apart. The Prometheus Operator adds the second.
@@ -31,6 +32,9 @@ _NODE, _FILE = "{{ $labels.instance }}", "{{ $labels.file }}"
 _DAYS_LEFT = "(logeion_certificate_expiry_timestamp_seconds - time()) / 86400"
 _FAILED_LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
 _MIRROR = "Run: logeion mirror describe {{ $labels.mirror }}"
+# The kinds are named that have a rule of their own, or need none. So old rules also alert for a new release's kinds.
+_OTHER_KINDS = 'kind!~"' + "|".join(name for name, kind in KINDS.items() if kind.alerts or kind.quiet) + '"'
+_FINDINGS = "There are {{ $value }} findings of the kind {{ $labels.kind }}. Run: logeion top"
 
 # By severity: the alert, its condition, how long the condition must hold, and what a person is told.
 # An alert whose text names no node is about the cluster: it fires once, however many nodes report its condition.
@@ -57,7 +61,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
         ),
         (
             "CertificateAlmostExpired",
-            f"{_DAYS_LEFT} < 3",
+            f"{_DAYS_LEFT} < {ERROR_DAYS}",
             "5m",
             f"{_FILE} of {_NODE} is unreadable, has expired, or expires within 3 days. Replace the file.",
         ),
@@ -87,10 +91,11 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
         ),
         (
             "DiskAlmostFull",
-            "logeion_disk_free_bytes / logeion_disk_size_bytes < 0.1",
+            f"logeion_disk_free_bytes / logeion_disk_size_bytes < {DISK_FREE_SHARE}",
             "5m",
             f"{_NODE} has under 10 % of its disk left. Add space, or shorten the retention.",
         ),
+        ("Errors", f'logeion_findings{{level="error",{_OTHER_KINDS}}} > 0', "5m", _FINDINGS),
     ],
     "warning": [
         ("NodeDown", _NODE_DOWN, "1m", f"Prometheus cannot scrape {_NODE}."),
@@ -137,7 +142,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
         ),
         (
             "CertificateExpiresSoon",
-            f"{_DAYS_LEFT} >= 3 < 30",
+            f"{_DAYS_LEFT} >= {ERROR_DAYS} < {WARNING_DAYS}",
             "5m",
             f"{_FILE} of {_NODE} expires within 30 days. Replace the file.",
         ),
@@ -159,6 +164,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "5m",
             f"A process of {_NODE} is near its limit of open files. Raise the limit.",
         ),
+        ("Warnings", f'logeion_findings{{level="warning",{_OTHER_KINDS}}} > 0', "30m", _FINDINGS),
     ],
 }
 
@@ -196,6 +202,7 @@ def render_alert_rules() -> str:
         for name, condition, duration, summary in alerts:
             of_node = _NODE in summary
             expression = condition if of_node else f"max without ({TARGET_LABELS}) ({condition})"
+            expression = _unless_muted(expression, name, summary)
             keep = _KEEP_SLOW if name.endswith(_SLOW_ALERTS) else KEEP_FIRING
             lines += (
                 f"      - alert: Logeion{name}",
@@ -206,6 +213,18 @@ def render_alert_rules() -> str:
                 f"        annotations: {{summary: {json.dumps(summary)}}}",
             )
     return "\n".join(lines)
+
+
+def _unless_muted(expression: str, alert: str, summary: str) -> str:
+    """An alert is about a subject that its text names. One that only counts ends when all its findings are muted."""
+    for label in LABELS.values():
+        if f"$labels.{label} " in summary:
+            return f"{expression} unless on (job, {label}) logeion_muted"
+    if _NODE in summary:
+        expression = f"({expression}) unless on (job, instance) logeion_node_muted == 1"
+    if any(alert in kind.alerts for kind in KINDS.values()):
+        expression += f' unless on (job) logeion_muted_alerts{{alert="Logeion{alert}"}}'
+    return expression
 
 
 def count_cluster_targets(nodes: int) -> int:

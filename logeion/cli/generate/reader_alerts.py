@@ -5,8 +5,10 @@ from __future__ import annotations
 _G, _Q = "logeion_consumergroup", "logeion_queue"
 _GROUP, _QUEUE = "Group {{ $labels.consumergroup }}", "Queue {{ $labels.group }}"
 _TOPIC, _PARTITION = "{{ $labels.topic }}", "{{ $labels.topic }}-{{ $labels.partition }}"
-_SEE_GROUP = "Run: logeion group describe {{ $labels.consumergroup }}"
-_SEE_QUEUE = "Run: logeion queue describe {{ $labels.group }}"
+# A group's name may have any character, and people paste the command into a shell.
+_QUOTED = r"""'{{ $labels.%s | reReplaceAll "'" "'\\''" }}'"""
+_SEE_GROUP = f"Run: logeion group describe {_QUOTED % 'consumergroup'}"
+_SEE_QUEUE = f"Run: logeion queue describe {_QUOTED % 'group'}"
 
 
 def _for_each_topic(condition: str) -> str:
@@ -41,7 +43,7 @@ READER_ALERTS: list[tuple[str, str, str, str]] = [
         "5m",
         f"{_GROUP} waits for an open transaction in {_PARTITION}. {_SEE_GROUP}",
     ),
-    ("GroupFallingBehind", _falls_behind(_G), "30m", f"{_GROUP} falls ever further behind in {_TOPIC}. {_SEE_GROUP}"),
+    ("GroupFallingBehind", _falls_behind(_G), "30m", f"{_GROUP} does not catch up in {_TOPIC}. {_SEE_GROUP}"),
     (
         "GroupAtRisk",
         _for_each_topic(f"{_G}_at_risk > 0"),
@@ -78,7 +80,7 @@ READER_ALERTS: list[tuple[str, str, str, str]] = [
         "10m",
         f"{_QUEUE} finishes no jobs of {_TOPIC}. {_SEE_QUEUE}",
     ),
-    ("QueueFallingBehind", _falls_behind(_Q), "30m", f"{_QUEUE} falls ever further behind in {_TOPIC}. {_SEE_QUEUE}"),
+    ("QueueFallingBehind", _falls_behind(_Q), "30m", f"{_QUEUE} does not catch up in {_TOPIC}. {_SEE_QUEUE}"),
     (
         "QueueAtRisk",
         _for_each_topic(f"{_Q}_at_risk > 0"),
@@ -87,13 +89,13 @@ READER_ALERTS: list[tuple[str, str, str, str]] = [
     ),
     (
         "QueueJobsDie",
-        f"max without (topic, partition) ({_Q}_dead_ratio) > 0.25",
+        f"max without (topic, partition) ({_Q}_dead_ratio) >= 0.25",
         "5m",
-        f"{_QUEUE} gives up over a quarter of its jobs. {_SEE_QUEUE}",
+        f"{_QUEUE} gives up at least a quarter of its jobs. {_SEE_QUEUE}",
     ),
     (
         "QueueMissedJobs",
-        f"sum without (partition) (increase({_Q}_deleted_records_total[1h])) > 0",
+        f"sum without (partition) (increase({_Q}_deleted_records_total[1h]) unless {_Q}_retired) > 0",
         "0m",
         f"{_QUEUE} has lost undone jobs to retention or a trim. {_SEE_QUEUE}",
     ),

@@ -1,7 +1,8 @@
-"""The commands' client of the admin HTTP. Brokers tell its addresses; the profile has the token and the authority."""
+"""The commands' client of the admin HTTP. Brokers tell its addresses; the profile has the credentials."""
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import json
 import os
@@ -25,12 +26,16 @@ from logeion.cli.kit.common import (
 from logeion.console import http_client, tokens
 
 if TYPE_CHECKING:
+    import ssl
+
     from logeion.client.admin.admin import Admin
     from logeion.client.net.cluster import Cluster
 
 ADMIN_LISTENER, DATA_DIR = "logeion.admin.listener", "log.dirs"
+LOGOUT_S = 1.0
 _EXIT_CODES = {400: USAGE, 401: NOT_AUTHORISED, 403: NOT_AUTHORISED, 404: NOT_FOUND}
 _NO_TOKEN = f"set {tokens.ENVIRONMENT}, or admin.token in the profile; the token is in the node's file {tokens.ADMIN}"
+_NO_LOGIN = "the profile's password is sent only by HTTPS, with a checked certificate, to a broker that it trusts"
 _ON_LOOPBACK = "the admin HTTP listens on loopback by default: run this command on the broker's host"
 
 
@@ -54,6 +59,14 @@ class AdminNode:
         self._broker_host = broker_host
         self._data_dir = data_dir
         self._profile = profiles.current_profile()
+        # The token of this command's login, and the node's answer if it has refused the password.
+        self._login = ""
+        self._refusal: http_client.Response | None = None
+
+    def format_console_link(self) -> str:
+        """The console's address, with the token if this host has it. A browser sends the part behind # to no server."""
+        token = self._data_dir and tokens.find_admin_token(self._data_dir, self._host, self._port)
+        return f"{self.url}/#token={token}" if token else self.url
 
     def request_json(self, path: str, body: object = None) -> Any:
         """The decoded answer of ``request``. Raises CliError."""
@@ -63,22 +76,73 @@ class AdminNode:
             raise CliError(f"{self.url}{path} did not answer with JSON: {cause}") from cause
 
     def request(self, path: str, body: object = None, *, timeout_s: float | None = None) -> bytes:
-        """GET this path, or POST ``body`` as JSON. Raises CliError unless the status is 200."""
+        """GET this path, or POST ``body`` as JSON. Raises CliError unless the status is 200.
+
+        Without a token, the profile's user logs in if the node demands that, or if the ACLs limit that user.
+        """
+        token, limit_s = self._find_admin_token(), timeout_s or self._timeout_s
+        credentials = {} if token or path == "/livez" else self._find_credentials()
+        may_log_in = bool(credentials) and self._may_send_password()
+        # A broker hides its directory from a user without permissions on the cluster.
+        if may_log_in and not (self._data_dir or self._login):
+            self._log_in(credentials, limit_s)
+        answer = self._send(path, body, token or self._login, limit_s)
+        if answer.status == 401 and may_log_in:
+            answer = self._log_in(credentials, limit_s) or self._send(path, body, self._login, limit_s)
+        hint = f"{_NO_LOGIN}; without that, {_NO_TOKEN}" if credentials and not may_log_in else _NO_TOKEN
+        if answer.status != 200:
+            raise _error_from_response(f"{self.url}{path} answered {answer.status} {answer.reason}", answer, hint)
+        return answer.body
+
+    def _find_credentials(self) -> dict[str, str]:
+        settings = self._profile.client_settings()
+        user, password = settings.get("sasl_plain_username"), settings.get("sasl_plain_password")
+        return {"user": user, "password": password} if user and password else {}
+
+    def _may_send_password(self) -> bool:
+        """SCRAM never shows the password, but a login does. Without TLS, a stranger may have named this address."""
         import ssl
 
-        token = self._find_admin_token()
+        tls = self._build_tls_context()
+        if tls is None or tls.verify_mode != ssl.CERT_REQUIRED or not tls.check_hostname:
+            return False
+        own = {urlsplit(f"//{address}").hostname for address in self._profile.bootstrap.replace(",", " ").split()}
+        return self._profile.client_settings().get("security_protocol") == "SASL_SSL" or self._host in own
+
+    def _log_in(self, credentials: dict[str, str], limit_s: float) -> http_client.Response | None:
+        """The node's answer if it refuses. Further attempts would make it pause the user's logins."""
+        answer = self._refusal or self._send("/api/login", credentials, "", limit_s)
+        if answer.status != 200:
+            self._refusal = answer if answer.status in (401, 403) else None
+            return answer
+        if not self._login:
+            # A user has few logins, so those of ended commands would displace that of the browser.
+            atexit.register(self._log_out)
+        try:
+            self._login = str(json.loads(answer.body)["token"])
+        except (ValueError, KeyError, TypeError) as cause:
+            raise CliError(f"{self.url}/api/login did not answer with a token") from cause
+        return None
+
+    def _log_out(self) -> None:
+        with contextlib.suppress(CliError):
+            self._send("/api/logout", {}, self._login, LOGOUT_S)
+
+    def _build_tls_context(self) -> ssl.SSLContext | None:
+        if not self.url.startswith("https:"):
+            return None
+        return self._profile.build_security_config(security_protocol="SSL").current_tls_context
+
+    def _send(self, path: str, body: object, token: str, limit_s: float) -> http_client.Response:
+        import ssl
+
         if self._broker_host and is_loopback(self._host) and not _is_local_host(self._broker_host):
             # Another cluster may listen at this port of our own host.
             message = f"node {self.node} at {self._broker_host} has its admin HTTP at {self.url}"
             raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
         try:
-            tls = (
-                self._profile.build_security_config(security_protocol="SSL").current_tls_context
-                if self.url.startswith("https:")
-                else None
-            )
-            limit_s = timeout_s or self._timeout_s
-            answer = http_client.send_http_request(self._address, path, limit_s, body=body, token=token, tls=tls)
+            tls = self._build_tls_context()
+            return http_client.send_http_request(self._address, path, limit_s, body=body, token=token, tls=tls)
         except ssl.SSLCertVerificationError as cause:
             message = f"the certificate of the admin HTTP at {self.url} is not trusted: {cause.verify_message}"
             hint = "check ssl.ca.location in the profile, and the names and dates of the node's http.cert_file"
@@ -87,11 +151,6 @@ class AdminNode:
             code = TIMEOUT if isinstance(cause, TimeoutError) else NO_CONNECTION
             hint = "check that the node runs, and that its setting http.bind lets this host connect"
             raise CliError(f"no answer from the admin HTTP at {self.url}: {cause}", hint, code) from cause
-        if answer.status != 200:
-            raise _error_from_response(
-                f"{self.url}{path} answered {answer.status} {answer.reason}", answer.status, answer.body
-            )
-        return answer.body
 
     def _find_admin_token(self) -> str:
         given = (os.environ.get(tokens.ENVIRONMENT) or self._profile.admin_token).strip()
@@ -101,12 +160,13 @@ class AdminNode:
         return token
 
 
-def _error_from_response(message: str, status: int, body: bytes) -> CliError:
+def _error_from_response(message: str, answer: http_client.Response, token_hint: str) -> CliError:
     hint = ""
     with contextlib.suppress(ValueError, KeyError, TypeError):
-        said = json.loads(body)
+        said = json.loads(answer.body)
         message, hint = str(said["error"]), str(said.get("hint", ""))
-    return CliError(message, _NO_TOKEN if status == 401 else hint, _EXIT_CODES.get(status, FAILED))
+    needs_token = answer.status == 401 or (answer.status == 403 and not hint)
+    return CliError(message, token_hint if needs_token else hint, _EXIT_CODES.get(answer.status, FAILED))
 
 
 def _is_local_host(host: str) -> bool:

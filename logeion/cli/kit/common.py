@@ -194,11 +194,11 @@ def confirm_or_abort(question: str, yes: bool, *, unattended: bool) -> None:
         raise click.UsageError(f"{question} This needs a confirmation: add --yes")
 
 
-def create_cluster_client(bootstrap: str, timeout_s: float) -> Cluster:
-    """A Cluster with the credentials of the command's profile, not connected yet. Raises ConfigError."""
+def create_cluster_client(bootstrap: str, timeout_s: float, profile: profiles.Profile | None = None) -> Cluster:
+    """A Cluster with the credentials of this or the command's profile, not connected yet. Raises ConfigError."""
     from logeion.client.net.cluster import Cluster
 
-    profile = profiles.current_profile()
+    profile = profile or profiles.current_profile()
     return Cluster(
         bootstrap,
         client_id=profile.values.get("client.id", "logeion-cli"),
@@ -408,12 +408,13 @@ def parse_timestamp_ms(text: str, warn_below: float = 1 << 63) -> int:
     """
     from datetime import datetime
 
-    from logeion.client.frames.times import format_time_unit_warning
+    from logeion.client.time_units import explained_numbers, format_time_unit_warning
 
     is_date = re.fullmatch(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])", text)
     if text.removeprefix("-").isdecimal() and not is_date:
         found = int(text)
         if found < warn_below and (doubt := format_time_unit_warning(found)):
+            explained_numbers.append(found)
             print_err(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
     else:
         when = datetime.fromisoformat(text)
@@ -435,14 +436,30 @@ def parse_key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
 
 
 def parse_setting_lists(lists: Iterable[str], option: str) -> dict[str, str]:
-    """Like ``parse_key_values``, but each argument may have several pairs, as for kafka-configs."""
+    """Like ``parse_key_values``, but each argument may have several pairs, as for kafka-configs.
+
+    Durations and sizes with units become Kafka's numbers.
+    """
     found: dict[str, str] = {}
     for text in lists:
         try:
             found |= parse_key_value_pairs(text)
         except ValueError as error:
             raise click.UsageError(f"{option} {text!r}: {error}") from None
-    return found
+    return convert_units(found)
+
+
+def convert_units(settings: dict[str, str]) -> dict[str, str]:
+    """The settings with Kafka's numbers in place of values such as 7d. Raises CliError, as a broker's refusal does."""
+    from logeion.cli.kit.units import convert_setting_units
+
+    converted = {}
+    for name, text in settings.items():
+        try:
+            converted[name] = convert_setting_units(name, text)
+        except ValueError as error:
+            raise CliError(f"{name}={text} is not valid", str(error)) from None
+    return converted
 
 
 def exit_on_broken_pipe() -> None:

@@ -8,6 +8,7 @@ FIRST_STEPS = """
 up  # a broker, in a terminal of its own
 produce orders  # each line that you type is a record
 consume orders  # read the records
+console  # the address of the web console
 shell  # a prompt, with completion
 """
 
@@ -16,13 +17,21 @@ up -n 3  # a cluster on this machine
 up --data /tmp/try --fresh  # begin without old data
 serve --config node.toml
 serve --config node.toml --join  # a new host takes its share
+mute add group 'price-cache-*'  # a pattern, for good
+mute add node 3 --for 2h
+mute ls
+console
+mute rm node 3
 topic create orders -p 6 -r 3  # six partitions, three copies of each
 topic create prices -c cleanup.policy=compact
+topic create orders -p 6 --if-not-exists  # warns if the topic differs
 topic create refunds invoices  # several topics
 topic ls
 topic describe orders  # leaders, replicas and offsets
-topic config orders --set retention.ms=86400000
+topic config orders --set retention.ms=7d --set retention.bytes=10GB
 topic grow orders 12
+topic copy orders orders-2 --since 1h  # the last hour
+topic copy orders orders --target-profile staging
 topic producers orders  # who writes to it?
 topic trim orders --before-time 2026-11-01  # delete older records
 topic trim orders:0 --before-offset 500
@@ -30,9 +39,11 @@ topic delete 'test-*'  # all topics of this pattern
 produce logs app.log  # a record for each line
 produce orders orders.tsv -K '\t'  # the key ends at the first tab
 produce orders -k ada -H source=shop  # with a key and a header
+produce customers --tombstone ada  # delete a key of a compacted topic
 produce copy --input json orders.json
 produce orders orders.json --subject orders-value  # encode by a schema
-consume orders --from -10  # the last ten of each partition
+consume orders --tail 10  # the newest ten
+consume orders --since 1h --key ada
 consume orders refunds --follow  # new records of two topics
 consume orders -f '%k %v %o\n'  # key, value and offset
 consume orders -g billing -n 100  # the next hundred of a group
@@ -59,6 +70,9 @@ group describe billing
 group config billing --set consumer.session.timeout.ms=50000
 group reset billing --to-time 2026-11-01T12:30
 group delete-offsets billing -t orders
+group letters billing  # which records were set aside, and why?
+group redrive billing  # send them back
+group redrive sums --from dead  # a processor's, from the topic that it names
 queue ls  # workers and unfinished jobs
 queue describe mail
 queue config mail --set share.retry.delay.ms=1000

@@ -9,13 +9,14 @@ from rich.text import Text
 
 from logeion.cli.kit.screen import escaped_text_cell
 from logeion.cli.kit.terminal import escape_to_single_line
-from logeion.progress.findings import Finding, format_command
+from logeion.findings.finding import Finding, format_command
 
+HEAD = "NEEDS ATTENTION"
 WIDTH_MIN = 20
 
 
 def format_findings(
-    findings: Sequence[Finding], total: int, options: Sequence[str], width: int, height: int
+    findings: Sequence[Finding], total: int, options: Sequence[str], width: int, height: int, head: str = HEAD
 ) -> list[Text]:
     """The first of ``total`` findings, in about ``height`` lines. Each has its cause; the rest are only named."""
     if not findings:
@@ -23,19 +24,24 @@ def format_findings(
     blocks = [_format_finding(finding, options, width) for finding in findings]
     while len(blocks) > 1 and sum(map(len, blocks)) + (len(blocks) < total) > height:
         blocks.pop()
-    head, lines = "NEEDS ATTENTION", [line for block in blocks for line in block]
+    lines = [line for block in blocks for line in block]
     if len(blocks) < total:
         head += f" ({len(blocks)} of {total})"
     if rest := findings[len(blocks) :]:
         head += f"; `{format_command(['top', '--once'], options)}` has more"
-        names = ", ".join(dict.fromkeys(finding.name or finding.kind.replace("_", " ") for finding in rest))
+        names = ", ".join(dict.fromkeys(map(_name_subject, rest)))
         lines.append(escaped_text_cell(f"! also {names}", "yellow"))
         lines[-1].truncate(width, overflow="ellipsis")
     return [escaped_text_cell(head, "bold"), *lines, Text()]
 
 
+def _name_subject(finding: Finding) -> str:
+    return f"node {finding.name}" if finding.subject == "node" else finding.name or finding.kind.replace("_", " ")
+
+
 def _format_finding(finding: Finding, options: Sequence[str], width: int) -> list[Text]:
-    lines = [escaped_text_cell(f"! {finding.title}", "bold red" if finding.level == "error" else "bold yellow")]
+    mark, style = ("", "bold red") if finding.level == "error" else (" (warning)", "bold yellow")
+    lines = [escaped_text_cell(f"! {finding.title}{mark}", style)]
     wrapped = textwrap.wrap(escape_to_single_line(finding.detail), max(WIDTH_MIN, width - 2), break_on_hyphens=False)
     lines += (Text(f"  {line}") for line in wrapped)
     if finding.command:

@@ -51,7 +51,7 @@ def format_cli_command(command: str, name: str | None = None, *options: str) -> 
 
     ``command`` is split at its spaces, so a name of the user's goes into ``name``.
     """
-    from logeion.progress.findings import build_command_args, format_command
+    from logeion.findings.finding import build_command_args, format_command
 
     words = command.split() if name is None else build_command_args(command, name, *options)
     return format_command(words, given_connection_flags())

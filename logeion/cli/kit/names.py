@@ -132,14 +132,14 @@ async def queue_not_found_error(admin: Admin, name: str) -> CliError:
     )
 
 
-async def auto_create_topic(cluster: Cluster, name: str) -> None:
+async def auto_create_topic(cluster: Cluster, name: str) -> bool:
     """Has the brokers create the topic if it does not exist, and says so, because the name may be mistyped.
 
-    Raises CliError if the brokers do not create topics automatically.
+    Returns whether it is new. Raises CliError if the brokers do not create topics automatically.
     """
     try:
         await _fetch_topic_with_retries(cluster, name)
-        return
+        return False
     except UnknownTopicOrPartitionError:
         pass
     if await _fetch_auto_create_setting(cluster) == "false":
@@ -149,6 +149,7 @@ async def auto_create_topic(cluster: Cluster, name: str) -> None:
     info = await cluster.retrying(lambda: cluster.topic(name, auto_create=True, fresh=True), what=f"topic {name!r}")
     meant = f"; did you mean {near!r}?" if near else ""
     print_err(f"created topic {name} with {format_count(len(info.partitions), 'partition')}{meant}")
+    return True
 
 
 async def _fetch_auto_create_setting(cluster: Cluster) -> str | None:

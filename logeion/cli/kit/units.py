@@ -1,18 +1,78 @@
-"""Times and rates as people type and read them."""
+"""Times, sizes and rates as people type and read them."""
 
 from __future__ import annotations
 
 import math
 import re
+from contextlib import suppress
+from fractions import Fraction
 
 import click
 
-RATE = re.compile(r"(\d+(?:\.\d+)?) ?([kmg]?)b?(?:/s)?", re.ASCII | re.IGNORECASE)
-UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
+_MILLISECOND = Fraction(1, 1000)
+# Each unit in seconds. A capital M is left out, because it may mean a month.
+TIME_UNITS: dict[str, Fraction | int] = {
+    "ms": _MILLISECOND,
+    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86_400),
+    **dict.fromkeys(("w", "week", "weeks"), 7 * 86_400),
+}
+SIZE_UNITS: dict[str, int] = {
+    "": 1,
+    **{prefix: 1000**power for power, prefix in enumerate("kmgt", 1)},
+    **{f"{prefix}i": 1024**power for power, prefix in enumerate("kmgt", 1)},
+}
+# The end of a setting's name says what its number counts.
+_TIME_SETTINGS: dict[str, Fraction | int] = {"ms": _MILLISECOND, "seconds": 1, "minutes": 60, "hours": 3600}
+_SIZE_SETTING = re.compile(r"bytes|throttled.rate|max.request.size|batch.size|buffer.memory")
+_NUMBER = r"([0-9]{1,30}(?:\.[0-9]{1,30})?|\.[0-9]{1,30})"
+_TIME_PART = re.compile(_NUMBER + r" ?([a-z]+) ?")
+_SIZE = re.compile(_NUMBER + r" ?([kmgt]i?|)b?(?:/s)?", re.ASCII | re.IGNORECASE)
+
+
+def parse_seconds(text: str) -> Fraction:
+    """The seconds in a duration with units. Raises ValueError.
+
+    >>> float(parse_seconds("1h30m"))
+    5400.0
+    """
+    parts = _TIME_PART.findall(text)
+    if not parts or _TIME_PART.sub("", text) or any(unit not in TIME_UNITS for _, unit in parts):
+        raise ValueError("write a duration such as 500ms, 30s, 10m (minutes), 12h, 7d or 2w")
+    return sum((Fraction(number) * TIME_UNITS[unit] for number, unit in parts), Fraction())
+
+
+def parse_bytes(text: str) -> Fraction:
+    """The bytes in a size or a rate, with or without a unit. Raises ValueError.
+
+    >>> int(parse_bytes("1.5kB")), int(parse_bytes("1KiB"))
+    (1500, 1024)
+    """
+    if not (found := _SIZE.fullmatch(text.strip())):
+        raise ValueError("write a size such as 500kB, 10MB or 1GiB")
+    return Fraction(found[1]) * SIZE_UNITS[found[2].lower()]
+
+
+def convert_setting_units(name: str, text: str) -> str:
+    """The value as Kafka's number, if it is a duration or a size with a unit. Else it stays. Raises ValueError.
+
+    >>> convert_setting_units("retention.ms", "7d")
+    '604800000'
+    """
+    if not re.fullmatch(r"[0-9.].*[A-Za-z]", text):
+        return text
+    if unit := _TIME_SETTINGS.get(counted := re.split(r"[._]", name)[-1]):
+        number = parse_seconds(text) / unit
+        if number.denominator != 1:
+            raise ValueError(f"the setting counts whole {'milliseconds' if counted == 'ms' else counted}")
+        return str(number)
+    return str(math.ceil(parse_bytes(text))) if _SIZE_SETTING.search(name) else text
 
 
 class Duration(click.types.FloatParamType):
-    """Seconds, from ``200ms``, ``5s``, ``2m``, ``1h`` or a plain number of seconds."""
+    """Seconds, from ``200ms``, ``5s``, ``2m``, ``1h``, ``7d`` or a plain number of seconds."""
 
     name: str = "time"
 
@@ -20,8 +80,9 @@ class Duration(click.types.FloatParamType):
         self._least_s, self._most_s = least_s, most_s
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        found = re.fullmatch(r"(\d*\.?\d+)(ms|s|m|h|)", str(value))
-        seconds = float(found[1]) * {"ms": 0.001, "m": 60, "h": 3600}.get(found[2], 1) if found else math.nan
+        text, seconds = str(value), math.nan
+        with suppress(ValueError):
+            seconds = float(parse_seconds(f"{text}s" if re.fullmatch(_NUMBER, text) else text))
         if not self._least_s <= seconds <= self._most_s:
             limits = f"{format_duration(self._least_s)} to {format_duration(self._most_s)}"
             self.fail(f"{value!r} is no time from {limits}; write it as 200ms, 5s or 1m", param, ctx)
@@ -40,8 +101,10 @@ class Size(click.types.IntParamType):
 
 
 def _parse_byte_size(text: str) -> int:
-    found = RATE.fullmatch(text.strip())
-    return int(float(found[1]) * UNITS[found[2].lower()]) if found else 0
+    try:
+        return int(parse_bytes(text))
+    except ValueError:
+        return 0
 
 
 def format_duration(seconds: float) -> str:

@@ -10,6 +10,7 @@ from functools import partial
 import click
 from msgspec.structs import replace
 
+from logeion.actors.metadata.features import ON_DEMAND
 from logeion.cli.kit.common import format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal
@@ -35,12 +36,14 @@ def upgrade_nodes(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float
     order = _run_rolling_restart(job, nodes, switch, pause_s, "Upgrade")
     levels = {} if job.dry_run else job.run_with_cluster(_upgradable_feature_levels)
     pairs = [f"{name}={level}" for name, level in levels.items()]
-    if levels and finalise is None and not job.yes and stdin_is_terminal():
-        finalise = click.confirm(f"Finalise {', '.join(pairs)}? The older release cannot come back then.", err=True)
+    # These features work without being finalised, so a new cluster has not finalised them either.
+    is_due = not ON_DEMAND.issuperset(levels)
+    if is_due and finalise is None and not job.yes and stdin_is_terminal():
+        finalise = click.confirm(f"Finalise {', '.join(pairs)}? A release that lacks one cannot come back.", err=True)
     if levels and finalise:
         job.run_with_cluster(lambda cluster: Operations(cluster).set_features(levels))
         print_err(f"finalised {', '.join(pairs)}")
-    elif levels:
+    elif is_due:
         print_err(f"to finalise the upgrade: {format_cli_command(' --set '.join(['cluster features', *pairs]))}")
     job.print_result(
         f"upgraded {format_nodes(order)}", {"nodes": order, "features": levels, "finalised": bool(levels and finalise)}

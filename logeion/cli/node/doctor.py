@@ -14,6 +14,8 @@ import msgspec
 from logeion.actors.runtime.object_store import probe_object_store
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.loading import load_config
+from logeion.cli.admin.group_progress import Attention, NodeHistory
+from logeion.cli.admin.judgement import print_findings
 from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import (
     OK,
@@ -26,7 +28,7 @@ from logeion.cli.kit.common import (
     print_json,
     run_with_cluster_client,
 )
-from logeion.cli.kit.hints import format_cli_command
+from logeion.cli.kit.copies import find_too_few_copies
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out, translate_stdout_errors
 from logeion.cli.lifecycle.health import check_health
@@ -54,24 +56,29 @@ def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, time
     """Check this host and the cluster, and say what to do.
 
     The checks: settings, open files, disk space, fsync times, stray directories, object store, load, build,
-    certificates, clocks, health, addresses, versions, and differences between the nodes' files. The exit code is 10 if
-    there is a problem, and 0 if there are only warnings. For stuck consumers and failing jobs, run `logeion top`.
+    certificates, clocks, health, topics with too few copies, addresses, versions, and differences between the nodes'
+    files. The exit code is 10 if there is a problem, and 0 if there are only warnings. The findings of
+    `logeion top`, such as stuck consumers, follow the checks, and do not change the exit code.
     """
     found = run_checks(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [finding.verdict for finding in found]
+    has_cluster = any(finding.check == "health" for finding in found)
+    attention = NodeHistory(bootstrap, timeout_s).fetch_attention() if has_cluster else Attention()
+    findings, muted = attention or Attention()
     if output == "json":
-        print_json([finding._asdict() for finding in found])
+        # Only a check is a "problem", as for the exit code.
+        listed = (Finding("findings", each.kind, "warning", each.title, each.detail) for each in findings)
+        print_json([finding._asdict() for finding in (*found, *listed)])
     else:
         _print_findings(found)
+        print_findings(findings, muted)
         print_out(
             f"{format_count(verdicts.count('problem'), 'problem')}, "
             f"{format_count(verdicts.count('warning'), 'warning')}"
+            + (f", and {format_count(len(findings), 'finding')} of the nodes" if findings else "")
         )
-        if any(finding.check == "health" for finding in found):
-            print_err(
-                "Consumers are not checked: "
-                f"`{format_cli_command('top --once')}` shows the problems of groups and queues"
-            )
+        if attention is None:
+            print_err("Consumers are not checked: no admin port has told the nodes' findings")
     return UNHEALTHY if "problem" in verdicts else OK
 
 
@@ -116,6 +123,7 @@ def _check_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -
         if nodes and len(silent) == len(nodes):
             return found, None  # the other checks would wait for these addresses
         found += await _compare_node_settings(cluster, [node.node for node in nodes if node.node not in silent])
+        found += await _check_copies(cluster)
         return [*await _check_cluster_health(cluster), *found], await operations.describe_features()
 
     try:
@@ -144,6 +152,17 @@ async def _check_cluster_health(cluster: Cluster) -> list[Finding]:
         *diagnosis.warning_findings(health),
         *diagnosis.check_fsync_latency(health),
     ]
+
+
+async def _check_copies(cluster: Cluster) -> list[Finding]:
+    try:
+        topics = [topic for topic in await Admin(cluster).topics() if topic.partitions]
+        copies = {topic.name: min(len(partition.replicas) for partition in topic.partitions) for topic in topics}
+        few = await find_too_few_copies(cluster, copies)
+    except LogeionError as error:
+        failure = as_cli_error(error)
+        return [Finding("cluster", "copies", "warning", f"not checked: {failure.message}", failure.hint)]
+    return [Finding("cluster", "copies", "warning", few.found, few.cure)] if few else []
 
 
 async def _compare_node_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:

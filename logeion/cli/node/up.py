@@ -38,7 +38,7 @@ from logeion.cli.kit.paths import UserPath
     type=UserPath(file_okay=False, readable=False, path_type=Path),
     help="Data directory.  [default: ./logeion-data]",
 )
-@click.option("--fresh", is_flag=True, help="Erase the data directory first.")
+@click.option("--fresh", is_flag=True, help="Erase the nodes' data first. Other files in the directory stay.")
 @click.option(
     "--ready-file",
     type=UserPath(dir_okay=False, path_type=Path),
@@ -142,4 +142,5 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     click.echo(f"    echo hello | logeion produce{to} greetings")
     click.echo(f"    logeion consume{to} greetings --from start --follow")
     click.echo(f"    logeion topic describe{to} greetings")
+    click.echo(f"    logeion console{to}   # prints the console's address again")
     sys.stdout.flush()

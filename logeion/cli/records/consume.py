@@ -2,35 +2,41 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import select
 import sys
 import time
+from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 from click.core import ParameterSource
 
-from logeion.cli.kit.common import CliError, connection_options, parse_timestamp_ms, run_with_cluster_client
+from logeion.cli.kit.common import connection_options, run_with_cluster_client
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.registry import registry_url_option
 from logeion.cli.kit.terminal import print_err, stdout_is_terminal, translate_stdout_errors
 from logeion.cli.records.csv_options import parse_column_names, parse_separator
+from logeion.cli.records.selection_options import from_option, parse_selection, selection_options
 
 if TYPE_CHECKING:
-    from logeion.cli.records.decoding import Decoding
+    from logeion.admin_api.selection import Selection
+    from logeion.cli.records.aborts import AbortWatch, Transaction
     from logeion.cli.records.record_format import BatchPrinter
+    from logeion.cli.records.selected import Matcher
     from logeion.client.consumer.consumer import Consumer
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import Position, Start, TopicPartition
-    from logeion.client.record_lines import Decoded
     from logeion.wire.records import Record
 
 LOOK_AGAIN_S = 0.5
 # The consumer retries without end. A note says so if records that exist have not come for this time.
 STALLED_S = 10.0
+# A long search would only fill larger buffers. The price is a limit of 1 MiB for each round trip to a node.
+SEARCH_SIZES: dict[str, Any] = {"fetch_max_bytes": 2**20, "buffer_bytes": 2 * 2**20}
 
 Isolation = Literal["read_uncommitted", "read_committed"]
 
@@ -51,21 +57,11 @@ def _is_format_string(word: str) -> bool:
 
 @click.command(cls=_Command)
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC…")
-@click.option(
-    "--from", "begin", metavar="start|end|N|-N|@TIME", default=None,
-    help="Where to begin: an offset N, the last N records of each partition, or a time in ISO form or ms.  "
-    "[default: start; end with --follow]",
-)  # fmt: skip
+@from_option("start; end with --follow")
+@selection_options
+@click.option("--tail", type=click.IntRange(min=1), metavar="N", help="Print the newest N records, sorted by time.")
 @click.option("-n", "--count", type=click.IntRange(min=1), help="Stop after this many records.")
 @click.option("-f", "--follow", is_flag=True, help="Wait for new records at the end.")
-@click.option(
-    "-p",
-    "--partition",
-    "partitions",
-    type=click.IntRange(min=0),
-    multiple=True,
-    help="Read only this partition; may be repeated.",
-)
 @click.option(
     "-g", "--group", help="Read as a member of this group: go on from its offsets, commit, and wait for more."
 )
@@ -99,9 +95,9 @@ def _is_format_string(word: str) -> bool:
 def consume(
     topics: tuple[str, ...],
     begin: str | None,
+    tail: int | None,
     count: int | None,
     follow: bool,
-    partitions: tuple[int, ...],
     group: str | None,
     committed: bool,
     rack: str,
@@ -117,6 +113,7 @@ def consume(
     no_formula_guard: bool,
     bootstrap: str,
     timeout_s: float,
+    **selecting: Any,
 ) -> None:
     """Print the records of topics: each value on a line; with -o json an object for each record; or as CSV.
 
@@ -126,10 +123,21 @@ def consume(
     After a timeout, a member of a group commits and leaves, which takes up to 5 seconds more in an outage. --from N
     begins at that offset in each partition that has it. With --committed, --from -N counts committed records. A format
     also takes %s for the value, and %%. The length of a missing key or value is -1.
+
+    A record must pass all filters. A TIME such as 90s, 1h or 7d counts back from now. --tail takes the last N matches
+    of each partition, and prints the newest N of them.
     """
-    start = parse_start_position(begin if begin is not None else "end" if follow and group is None else "start")
-    if group is not None and (partitions or start.kind not in ("start", "end")):
+    begins_at_end = follow and group is None and tail is None and selecting["since"] is None
+    wanted = parse_selection(
+        begin if begin is not None else "end" if begins_at_end else "start", selecting, committed=committed
+    )
+    start, selection = wanted.start, wanted.selection
+    if group is not None and (wanted.partitions or start.kind not in ("start", "end") or wanted.end.kind != "end"):
         raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
+    if group is not None and (tail or selection.has_filter):
+        raise click.UsageError("--group would commit the records that --tail or a filter leaves out: leave one out")
+    if follow and (wanted.end.kind != "end" or selection.until_ms is not None):
+        raise click.UsageError("--follow has no end: leave out either it, or --to and --until")
     if output != "csv" and (key_column or columns or separator or bom or decimal or null or no_formula_guard):
         raise click.UsageError(
             "--key-column, --columns, --separator, --bom, --decimal, --null and --no-formula-guard need -o csv"
@@ -153,25 +161,35 @@ def consume(
 
     async def consume_and_print(cluster: Cluster) -> None:
         from logeion.cli.kit.names import require_topic
+        from logeion.cli.records.aborts import AbortWatch
+        from logeion.cli.records.selected import Matcher, assign_wanted_ranges
         from logeion.client.consumer.consumer import Consumer
 
-        lines = _Lines(printer, None if raw else cluster, needs_header=output == "csv")
+        matcher, aborts = Matcher(selection, None if raw else cluster), AbortWatch()
+        lines = _Lines(printer, matcher, aborts, count or sys.maxsize, needs_header=output == "csv")
         for topic in topics:
             await require_topic(cluster, topic)
         if group is not None:
-            await _consume_in_group(
-                cluster, topics, group, start, isolation, rack, lines, count or sys.maxsize, limit_s
-            )
-            return
-        async with Consumer(
-            cluster, auto_offset_reset="earliest", isolation_level=isolation, client_rack=rack
-        ) as consumer:
-            for topic in dict.fromkeys(topics):
-                await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
-            _check_start_offset_exists(consumer, ", ".join(topics), start)
-            printed = await _consume_and_print_records(consumer, follow, lines, count or sys.maxsize, limit_s)
-            if not printed and begin and start.kind == "time":
+            await _consume_in_group(cluster, topics, group, start, isolation, rack, lines, limit_s)
+        else:
+            # A smaller fetch would give the header of CSV fewer records to take its fields from.
+            sizes = SEARCH_SIZES if selection.has_filter and tail is None and not lines.needs_header else {}
+            async with Consumer(
+                cluster, auto_offset_reset="earliest", isolation_level=isolation, client_rack=rack, **sizes
+            ) as consumer:
+                consumer.on_fetched = None if committed else aborts.on_fetched
+                await assign_wanted_ranges(consumer, topics, wanted, to_end=not follow or tail is not None)
+                if tail is not None:
+                    await _print_newest_records(cluster, consumer, selection, tail, lines, timeout_s)
+                    for position in consumer.positions if follow else ():
+                        consumer.place(position.tp, position.next_record)
+                if lines.left and (follow or tail is None):
+                    await _consume_and_print_records(consumer, follow, selection.has_filter, lines, limit_s)
+            if not lines.printed and selection.has_filter:
+                print_err(f"note: no record of {', '.join(topics)!r} matches")
+            elif not lines.printed and begin and start.kind == "time" and wanted.end.kind == "end":
                 print_err(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
+        await aborts.check_unended(cluster)
 
     with translate_stdout_errors():
         pass  # reports a closed stdout before anything is read
@@ -179,35 +197,27 @@ def consume(
 
 
 class _Lines:
-    """The printed form of records. With a ``cluster``, records that name a schema are decoded."""
+    """Prints up to ``most`` records."""
 
-    def __init__(self, printer: BatchPrinter, cluster: Cluster | None, *, needs_header: bool) -> None:
+    def __init__(
+        self, printer: BatchPrinter, matcher: Matcher, aborts: AbortWatch, most: int, *, needs_header: bool
+    ) -> None:
         # The first records give the header of CSV, so they are a whole fetch. Later ones come in small pieces.
         self.needs_header = needs_header
+        self.matcher, self.aborts = matcher, aborts
+        self.printed, self.left = 0, most
         self._printer = printer
-        self._cluster = cluster
-        self._decoding: Decoding | None = None
 
-    async def format_records(self, tp: TopicPartition, records: Sequence[Record]) -> bytes:
-        shown: Sequence[Record | Decoded] = records
-        if self._cluster is not None and _may_have_schema_id(records):
-            from logeion.cli.records.decoding import Decoding
-
-            self._decoding = self._decoding or Decoding(self._cluster)
-            shown = await self._decoding.decode_records(tp, records)
-        if printed := self._printer(tp, shown):
-            self.needs_header = False
-        return printed
-
-
-def _may_have_schema_id(records: Sequence[Record]) -> bool:
-    for record in records:
-        if ((value := record.value) and not value[0]) or ((key := record.key) and not key[0]):
-            return True
-        for name, _ in record.headers:
-            if name.endswith("_schema_id"):
-                return True
-    return False
+    async def print_records(self, tp: TopicPartition, records: Sequence[Record], last: int = -1) -> None:
+        """``last`` is the offset up to which the partition is handed out."""
+        if records := records[: self.left]:
+            if printed := self._printer(tp, await self.matcher.decode_records(tp, records)):
+                self.needs_header = False
+            _write_stdout(printed)
+            self.printed += len(records)
+            self.left -= len(records)
+        found = self.aborts.take_transactions(tp, records, last)
+        self.aborts.on_printed((records[places[0]], transaction) for places, transaction in found)
 
 
 def _make_record_formatter(form: str | None, output: str) -> BatchPrinter:
@@ -228,22 +238,60 @@ def _make_record_formatter(form: str | None, output: str) -> BatchPrinter:
     return lambda tp, records: b"".join([line(tp, record) for record in records])
 
 
-async def _consume_and_print_records(consumer: Consumer, follow: bool, lines: _Lines, most: int, limit_s: float) -> int:
-    """Returns the number of printed records."""
-    total = _count_remaining_offsets(consumer) if not follow and not stdout_is_terminal() else 0
-    done = 0
-    with ProgressBar(min(total, most)) as progress:
+async def _consume_and_print_records(
+    consumer: Consumer, follow: bool, searches: bool, lines: _Lines, limit_s: float
+) -> None:
+    on_terminal = stdout_is_terminal()
+    total = _count_remaining_offsets(consumer) if not follow and (searches or not on_terminal) else 0
+    counts_records = not searches and lines.left < total
+    with contextlib.ExitStack() as bars:
+        progress = bars.enter_context(ProgressBar(lines.left if counts_records else total))
         while some := await (_wait_for_new_records if follow else _poll_existing_records)(
             consumer, limit_s, bounded=not lines.needs_header
         ):
             for position, records in some:
-                shown = records[: most - done]
-                _write_stdout(await lines.format_records(position.tp, shown))
-                done += len(shown)
-                if done == most:
-                    return done
-            progress.update(done if most < total else total - _count_remaining_offsets(consumer), f"{done:,} records")
-    return done
+                selected = await lines.matcher.select_records(position.tp, records)
+                if selected and on_terminal:
+                    # The bar makes room for the records, and comes back after a while without any.
+                    bars.close()
+                    progress = bars.enter_context(ProgressBar(total))
+                await lines.print_records(position.tp, selected, records[-1].offset)
+                if not lines.left:
+                    return
+            done = lines.printed if counts_records else total - _count_remaining_offsets(consumer)
+            progress.update(done, f"{lines.printed:,} {'found' if searches else 'records'}")
+
+
+async def _print_newest_records(
+    cluster: Cluster, consumer: Consumer, selection: Selection, count: int, lines: _Lines, limit_s: float
+) -> None:
+    """Takes the last ``count`` matches of each partition, and prints the newest ``count`` of them."""
+    from logeion.client.consumer.scan import offsets_by_record_count
+
+    if not selection.has_filter:
+        spans = {position.tp: (position.next_record, position.stop_at or 0) for position in consumer.positions}
+        starts = await offsets_by_record_count(cluster, spans, -count, committed=selection.committed)
+        for tp, offset in starts.items():
+            consumer.place(tp, offset, spans[tp][1])
+    lasts: dict[TopicPartition, deque[tuple[Record, Transaction | None]]] = defaultdict(lambda: deque(maxlen=count))
+    total = _count_remaining_offsets(consumer)
+    with ProgressBar(total) as progress:
+        while some := await _poll_existing_records(consumer, limit_s, bounded=True):
+            for position, records in some:
+                selected = (await lines.matcher.select_records(position.tp, records))[-count:]
+                found = lines.aborts.take_transactions(position.tp, selected, records[-1].offset)
+                by_place = {place: transaction for places, transaction in found for place in places}
+                lasts[position.tp] += ((record, by_place.get(place)) for place, record in enumerate(selected))
+            progress.update(total - _count_remaining_offsets(consumer), "searching")
+    rows = [(tp, record, transaction) for tp, kept in lasts.items() for record, transaction in kept]
+    rows = sorted(rows, key=lambda row: (row[1].timestamp, row[0], row[1].offset))[-count:][: lines.left]
+    if lines.needs_header and rows:
+        # The header of CSV needs the fields of all records, and its rows name no partition.
+        await lines.print_records(rows[0][0], [record for _, record, _ in rows])
+    else:
+        for tp, run in groupby(rows, lambda row: row[0]):
+            await lines.print_records(tp, [record for _, record, _ in run])
+    lines.aborts.on_printed((record, transaction) for _, record, transaction in rows if transaction)
 
 
 async def _wait_for_new_records(
@@ -301,7 +349,6 @@ async def _consume_in_group(
     isolation: Isolation,
     rack: str,
     lines: _Lines,
-    left: int,
     limit_s: float,
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
@@ -317,34 +364,23 @@ async def _consume_in_group(
         isolation_level=isolation,
         client_rack=rack,
     ) as member:
-        while left:
+        if isolation == "read_uncommitted":
+            member.watch_fetches(lines.aborts.on_fetched)
+        while lines.left:
             waits = _iter_poll_timeouts(limit_s)
-            while not (batch := member.ready_batch(min(left, member.max_records))):
+            while not (batch := member.ready_batch(min(lines.left, member.max_records))):
                 await member.fill(next(waits))
                 if lines.needs_header:
-                    await member.top_up(min(left, member.max_records))
+                    await member.top_up(min(lines.left, member.max_records))
             for tp, some in groupby(batch, lambda record: TopicPartition(record.topic, record.partition)):
                 records = [Record(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in some]
-                _write_stdout(await lines.format_records(tp, records))
+                await lines.print_records(tp, records, records[-1].offset)
             member.finish()
-            left -= len(batch)
 
 
 def _count_remaining_offsets(consumer: Consumer) -> int:
     """The number of offsets from the positions to the ends of the partitions."""
     return sum(max(0, (position.stop_at or 0) - position.next_record) for position in consumer.positions)
-
-
-def _check_start_offset_exists(consumer: Consumer, topic: str, start: Start) -> None:
-    """Raises CliError for an offset that no partition has reached."""
-    positions = consumer.positions
-    if start.kind == "offset" and all(position.next_record < start.value for position in positions):
-        ends = max(position.next_record for position in positions)
-        raise CliError(
-            f"offset {start.value} is past the end of all {len(positions)} partitions of {topic!r}: "
-            f"the longest ends at {ends}",
-            "--from -10 begins with the last ten records of each",
-        )
 
 
 def _write_stdout(lines: bytes) -> None:
@@ -364,23 +400,3 @@ def is_stdout_pipe_closed() -> bool:
     except (AttributeError, OSError, ValueError):
         return False  # this system has no poll, or stdout is not a file
     return any(events & (select.POLLERR | select.POLLHUP) for _, events in watched.poll(0))
-
-
-def parse_start_position(text: str) -> Start:
-    """``start``, ``end``, an offset, ``-N`` or ``@TIME``. Raises click.UsageError."""
-    from logeion.client.positions import Start
-
-    if text in ("start", "end"):
-        return Start(text)
-    if text.startswith("@"):
-        try:
-            return Start("time", parse_timestamp_ms(text[1:]))
-        except ValueError as cause:
-            raise click.UsageError(
-                f"--from {text!r}: {cause}; write @2026-11-01T12:30, or @ and milliseconds since 1970"
-            ) from None
-    if text.isdecimal():
-        return Start("offset", int(text))
-    if text.startswith("-") and text[1:].isdecimal():
-        return Start("last", int(text[1:]))
-    raise click.UsageError(f"--from {text!r}: write start, end, an offset, -N for the last N, or @TIME")

@@ -7,13 +7,14 @@ from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from logeion.cli.kit.common import format_count
-from logeion.cli.records.lines import Lines, UnreadableError
+from logeion.cli.records.lines import Lines, UnreadableError, begins_indented_json, describe_if_not_text
 from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Encode, Item, parse_record_line
 from logeion.schemas.errors import PayloadError
 from logeion.wire.error_base import Portable
 
 JSON_FORM = 'write {"value": "…", "key": "…", "headers": [["name", "value"]], "partition": 0, "timestamp": ms}'
+ONE_A_LINE = "`jq -c .` puts each object on one line, and `jq -c '.[]'` each object of a list"
 BY_SCHEMA = "write one JSON value a line that fits the schema, which `logeion schema show SUBJECT` prints"
 
 
@@ -30,6 +31,7 @@ class Form(NamedTuple):
 
     ``key``, ``partition`` and ``headers`` apply to every line.
     ``encode_key`` and ``encode_value`` are for parts that are written as JSON and sent by a schema.
+    With ``empty_is_null``, nothing after the separator makes a tombstone.
     """
 
     json: bool = False
@@ -39,6 +41,8 @@ class Form(NamedTuple):
     encode_key: Encode | None = None
     encode_value: Encode | None = None
     headers: Sequence[tuple[str, bytes | None]] = ()
+    topic: str = ""
+    empty_is_null: bool = False
 
     @property
     def is_plain_lines(self) -> bool:
@@ -71,6 +75,8 @@ class Items:
         self._objects = Objects()
         self._number = 0  # of the line that was returned last
         self._left: list[bytes] = []  # lines that were not returned yet, the next one last
+        self._is_first_line = True
+        self._has_empty_value = False
 
     @property
     def input_location(self) -> str:
@@ -117,6 +123,8 @@ class Items:
     def _buffer_lines(self, data: bytes) -> None:
         try:
             lines = self._lines.feed(data) if data else self._lines.flush()
+            if lines and self._is_first_line:
+                self._check_first_line(lines[0])
             if self._form.json:
                 lines = self._objects.join_multiline_objects(lines) + (
                     [] if data else self._objects.flush_incomplete_object()
@@ -127,6 +135,13 @@ class Items:
         lines.reverse()
         self._left[:0] = lines
 
+    def _check_first_line(self, line: bytes) -> None:
+        self._is_first_line, name = False, self._names[self._file] or "the input"
+        if problem := describe_if_not_text(line):
+            self.notes.append(f"{name} {problem}")
+        elif self._form.encode_value is None and not self._form.json and begins_indented_json(line):
+            self.notes.append(f"{name} looks like indented JSON, but each line is a record of its own; {ONE_A_LINE}")
+
     def _finish_file(self) -> None:
         lines, name = self._lines, self._names[self._file] or "the text"
         if lines.encoding is not None:
@@ -135,7 +150,7 @@ class Items:
             self.notes.append(f"the last line of {name} is empty: it was published as an empty record")
         if lines.carriage_returns:
             self.notes.append(f"{name} was published as one record: a carriage return alone does not end a line")
-        self._lines, self._number = Lines(), 0
+        self._lines, self._number, self._is_first_line = Lines(), 0, True
         self._file += 1
 
     def _parse_text_line(self, line: bytes) -> Item | None:
@@ -144,8 +159,8 @@ class Items:
             item = Item(line, form.key, (), form.partition) if line.strip() else None
         elif (item := self._parse_key_value_line(line)) is not None and form.encode_key is not None:
             item = item._replace(key=self._encode_with_schema(form.encode_key, item.key or b"", "the key of "))
-        if item is not None and form.encode_value is not None:
-            item = item._replace(value=self._encode_with_schema(form.encode_value, item.value or b"", ""))
+        if item is not None and item.value is not None and form.encode_value is not None:
+            item = item._replace(value=self._encode_with_schema(form.encode_value, item.value, ""))
         return item
 
     def _encode_with_schema(self, encode: Encode, text: bytes, part: str) -> bytes | None:
@@ -163,13 +178,21 @@ class Items:
                 return None
             separator = self._form.separator.decode(errors="backslashreplace")
             raise BadLineError(f"{self.input_location} has no {separator!r}", "correct the line, or leave out -K")
+        if not value:
+            if self._form.empty_is_null:
+                return Item(None, key, (), self._form.partition)
+            if not self._has_empty_value:
+                self._has_empty_value = True
+                self.notes.append(
+                    f"{self.input_location} has an empty value, which deletes no key; -Z sends a tombstone"
+                )
         return tuple.__new__(Item, (value, key, (), self._form.partition, None))
 
     def _parse_json_line(self, line: bytes) -> Item | None:
         if not line.strip():
             return None
         try:
-            item = parse_record_line(line, self._form.encode_key, self._form.encode_value)
+            item = parse_record_line(line, self._form.encode_key, self._form.encode_value, self._form.topic)
         except ValueError as cause:
             hint = BY_SCHEMA if isinstance(cause, PayloadError) else _json_error_hint(line.strip(), str(cause))
             raise BadLineError(f"{self.input_location}: {cause}", hint) from None

@@ -7,6 +7,7 @@ different bytes, and consumers could not know the encoding of a single record.
 from __future__ import annotations
 
 import codecs
+import re
 
 from logeion.wire.error_base import Portable
 
@@ -22,6 +23,18 @@ MARKS = (
 LINE_BYTES_MAX = 256 * 1024 * 1024
 # How many bytes are examined to recognise UTF-16 without a mark.
 LOOKED_AT = 1024
+# How files begin that have no lines, and what to do with them.
+NOT_TEXT = (
+    (rb"\x1f\x8b\x08", "compressed by gzip", "pipe it through zcat"),
+    (rb"\x28\xb5\x2f\xfd", "compressed by zstd", "pipe it through zstdcat"),
+    (rb"BZh[1-9]1AY", "compressed by bzip2", "pipe it through bzcat"),
+    (rb"\xfd7zXZ\x00", "compressed by xz", "pipe it through xzcat"),
+    (rb"PK\x03\x04", "a zip file or a spreadsheet", "unpack it, or save it as CSV"),
+    (rb"PAR1\x15", "a Parquet file", "convert it to JSON lines or CSV"),
+    (rb"Obj\x01", "an Avro file", "convert it to JSON lines or CSV"),
+)
+# A line that opens an object or a list, and leaves it open.
+_OPEN_JSON = re.compile(rb'\s*(?:[\[{][\[{\s]*|(?:\[\s*)?\{\s*"[^"]*"\s*:.*[,\[{]\s*)')
 
 
 class UnreadableError(Portable, ValueError):
@@ -137,6 +150,19 @@ def _guess_utf16_without_bom(head: bytes) -> str | None:
         if zeros.count(0) > 0.8 * len(zeros) and not letters.count(0):
             return kind
     return None
+
+
+def describe_if_not_text(first_line: bytes) -> str | None:
+    """What the file is and what to do, if its first line shows that it has no lines."""
+    for magic, what, advice in NOT_TEXT:
+        if re.match(magic, first_line):
+            return f"is {what}, so its lines are no records: {advice}"
+    return None
+
+
+def begins_indented_json(first_line: bytes) -> bool:
+    """Whether this line begins a JSON value that goes on in the next line."""
+    return len(first_line) <= LOOKED_AT and _OPEN_JSON.fullmatch(first_line) is not None
 
 
 # The escapes for characters that are hard to type, in options such as -K.

@@ -164,7 +164,7 @@ class Once:
         sent = Fingerprint()
         publishing.keep_only_files(list(new.values()))
         publishing.on_read = sent.hash_chunk
-        await publishing.run(producer)
+        await publishing.run(cluster, producer)
         if sent.files != [self._fingerprint.files[at] for at in new.values()]:
             raise CliError(
                 f"the input has changed meanwhile; {self.format_commit_status()}", "wait until the file is written"

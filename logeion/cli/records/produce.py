@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 from functools import partial
@@ -19,6 +20,7 @@ from logeion.cli.kit.common import (
     print_json,
     run_with_cluster_client,
 )
+from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.paths import UserFile
 from logeion.cli.kit.registry import registry_url_option, run_with_registry
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
@@ -87,6 +89,16 @@ def _parse_headers(
 )  # fmt: skip
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="Publish to this partition.  [default: by key]")
 @click.option(
+    "--partitioner", type=click.Choice(["murmur2", "crc32"]),
+    help="How a key chooses its partition: as Java and Logeion do, or as confluent-kafka, kcat and other users of "
+    "librdkafka do (crc32).  [default: murmur2]",
+)  # fmt: skip
+@click.option(
+    "--tombstone", "tombstones", multiple=True, metavar="KEY",
+    help="Read no input, and publish this key without a value, so that compaction deletes it; may be repeated.",
+)  # fmt: skip
+@click.option("-Z", "--empty-as-null", is_flag=True, help="With -K: a line without a value is a tombstone.")
+@click.option(
     "-z",
     "--compression",
     type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]),
@@ -125,6 +137,9 @@ def produce(
     key_separator: bytes | None,
     headers: list[tuple[str, bytes | None]],
     partition: int | None,
+    partitioner: str | None,
+    tombstones: tuple[str, ...],
+    empty_as_null: bool,
     compression: str,
     acks: str,
     subject: str | None,
@@ -158,6 +173,12 @@ def produce(
     if form != "lines" and key_separator is not None:
         instead = "each object has its own key" if form == "json" else "--key-column names the key"
         raise click.UsageError(f"-K is for lines of text; with --input {form}, {instead}")
+    if tombstones and (files or form != "lines" or key is not None or key_separator is not None):
+        raise click.UsageError("--tombstone KEY reads no input: leave out files, --input, -k and -K")
+    if empty_as_null and key_separator is None:
+        raise click.UsageError("-Z is for lines with -K; --tombstone KEY deletes one key")
+    if tombstones:
+        form = "json"
     if subject is None and (schema_version or message):
         raise click.UsageError("--schema-version and --message need --subject")
     if transaction_timeout and not transaction:
@@ -174,13 +195,17 @@ def produce(
         subjects = run_with_registry(
             bootstrap, timeout_s, partial(_load_value_and_key_subjects, subject, schema_version, message, key_subject)
         )
-    if not files and stdin_is_terminal():
+    if not files and not tombstones and stdin_is_terminal():
         print_err("type a record on each line; end with Ctrl-D")
     # A service may run with stdin closed. That counts as empty input.
     sources: Sequence[IO[bytes]] = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
+    if tombstones:
+        sources = [io.BytesIO(_format_tombstone_lines(tombstones, subjects[1]))]
     names = [file.name if files else "" for file in sources]
     items = _make_parser_factory(
-        Form(form == "json", key_separator, key, partition, headers=headers), options, *subjects
+        Form(form == "json", key_separator, key, partition, headers=headers, topic=topic, empty_is_null=empty_as_null),
+        options,
+        *subjects,
     )
     if dry_run:
         from logeion.cli.records.dry_run import print_preview
@@ -198,20 +223,25 @@ def produce(
     # The place of each record is only printed for input that is typed or piped, not for files.
     each = stdout_is_terminal() and total_bytes(sources) is None and output != "json"
     publishing = Publishing(topic, sources, names, items, each)
+    publishing.names_partitions = form == "json" and partition is None
     outcome = publishing.outcome
+    partitions = 0
 
     async def publish_input(cluster: Cluster) -> None:
         from logeion.cli.kit.names import auto_create_topic, resolve_partitions
         from logeion.client.admin.retention import DueRecords
         from logeion.client.producer.producer import Producer
 
+        nonlocal partitions
         publishing.due_records = DueRecords(cluster)
-        await auto_create_topic(cluster, topic)
+        publishing.is_topic_new = await auto_create_topic(cluster, topic)
+        partitions = len((await cluster.topic(topic)).partitions)
         if partition is not None:
             await resolve_partitions(cluster, [f"{topic}:{partition}"])
         settings: dict[str, Any] = {
             "acks": acks if acks == "all" else int(acks),
             "compression_type": compression,
+            "partitioner": partitioner or "murmur2",
             "delivery_timeout_ms": int(timeout_s * 1000),
         }
         if once is not None:
@@ -229,7 +259,7 @@ def produce(
                 check_record_sizes(sources, items(names), limit, compression)
         async with Producer(cluster, **settings) as producer:
             await producer.prepare(topic)
-            await publishing.run(producer)
+            await publishing.run(cluster, producer)
 
     def format_summary() -> str:
         if rows is not None:
@@ -249,12 +279,33 @@ def produce(
     finally:
         for text in publishing.items.notes:
             print_err(f"note: {text}")
+        if publishing.grown_to:
+            print_err(
+                f"note: {topic} has grown to {publishing.grown_to} partitions, because the records name them. "
+                f"If their source has more, add the others with `{format_cli_command('topic grow', topic, 'N')}`"
+            )
+        if publishing.has_tombstone_by_key and partitioner is None and partitions > 1:
+            print_err(
+                "note: a tombstone deletes a key only in its own partition, which murmur2 has chosen; "
+                "for keys that confluent-kafka or kcat has written, add --partitioner crc32"
+            )
         if output == "json":
             published = outcome.published if once is None or once.committed else 0
             print_json({"topic": topic, "records": published, "failed": outcome.failed})
     if output != "json" and not each:
         print_err(f"{format_count(outcome.published, 'record')} -> {topic}")
     _raise_if_records_failed(outcome)
+
+
+def _format_tombstone_lines(keys: Sequence[str], subject: Subject | None) -> bytes:
+    """The input of ``--input json`` for these tombstones."""
+    import msgspec
+
+    try:
+        exact = [subject.encode(key) if subject else key for key in map(os.fsencode, keys)]
+    except ValueError as cause:
+        raise click.UsageError(f"--tombstone: {cause}") from None
+    return msgspec.json.Encoder().encode_lines([{"key_base64": key} for key in exact])
 
 
 async def _load_value_and_key_subjects(

@@ -5,29 +5,35 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import IO
 
+from logeion.cli.kit.common import CliError, format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import flush_stdout, print_err, print_out
 from logeion.cli.records.feed import Feed, total_bytes
 from logeion.cli.records.items import BadLineError, Items, ItemSource
+from logeion.cli.records.named_partitions import count_needed_partitions, may_need_more_partitions, peek_chunks
 from logeion.cli.records.outcome import Outcome
 from logeion.cli.records.record_json import Item
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.retention import DueRecords
 from logeion.client.errors import BufferFullError, said
+from logeion.client.net.cluster import Cluster
 from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import Delivery, Producer
 from logeion.client.producer.record_bytes import record_size_upper_bound
-from logeion.errors import UnknownTopicOrPartitionError
+from logeion.errors import KafkaError, UnknownTopicOrPartitionError
 
 # The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.
 LAST_ANSWERS_S = 0.5
 COUNTING_S = 0.3
 # The producer needs several turns of the loop to deliver a batch. So reading yields after this time.
 TURN_S = 0.01
+# The most partitions that the input may give a new topic. A higher number is more likely a mistake.
+GROWN_MAX = 1000
 
 
 class Publishing:
@@ -35,6 +41,8 @@ class Publishing:
 
     ``items`` makes the reader for files of the given ``names``. ``each`` prints the place of each record.
     """
+
+    _cluster: Cluster  # from ``run`` on
 
     def __init__(
         self,
@@ -50,6 +58,10 @@ class Publishing:
         self._items_of = items
         self.on_read: Callable[[bytes], object] | None = None  # gets each piece of the input
         self.due_records: DueRecords | None = None
+        self.names_partitions: bool = False  # whether a record may have a partition of its own
+        self.is_topic_new: bool = False  # the command has created the topic, and so may grow it
+        self.grown_to: int = 0
+        self.has_tombstone_by_key: bool = False
         self._topic = topic
         self._sources = sources
         self._each = each
@@ -62,17 +74,20 @@ class Publishing:
         self._sources, self.names = [self._sources[at] for at in positions], [self.names[at] for at in positions]
         self.items, self._total = self._items_of(self.names), total_bytes(self._sources)
 
-    async def run(self, producer: Producer) -> None:
+    async def run(self, cluster: Cluster, producer: Producer) -> None:
         """Publishes until all input is read and answered.
 
         Raises BadLineError after the records before the bad line are answered. SIGTERM cancels ``run`` as Ctrl-C does,
         so that a service that is stopped does not lose the lines that it has read.
         """
+        self._cluster = cluster
         producer.failures.muted = True  # ``outcome`` has them
         task = asyncio.current_task()
         assert task is not None
         with suppress(NotImplementedError, RuntimeError):  # signal handlers need Unix and the main thread
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        if self.names_partitions and self._total is not None:
+            await self._look_ahead(producer, lambda: peek_chunks(self._sources))
         feed = Feed(self._sources)
         try:
             with ProgressBar(self._total) as progress:
@@ -101,6 +116,8 @@ class Publishing:
             oldest = now = time.time_ns() // 1_000_000
             if self.on_read is not None:
                 self.on_read(piece)
+            if self.names_partitions and self._total is None and not done:
+                await self._look_ahead(producer, [piece].copy)  # a pipe shows only its start
             outcome.unsent = 1  # the current record
             turn_at = clock() + TURN_S
             for item in self.items.parse_chunk(piece):
@@ -108,6 +125,8 @@ class Publishing:
                     await asyncio.sleep(0)
                     turn_at = clock() + TURN_S
                 value, key, headers, partition, stamp = item
+                if value is None and partition is None and key is not None:
+                    self.has_tombstone_by_key = True
                 if stamp is None:
                     stamp = now
                 elif 0 <= stamp < oldest:
@@ -159,10 +178,53 @@ class Publishing:
             except BufferFullError:
                 await producer.room(record_size_upper_bound(key, value, headers))
             except UnknownTopicOrPartitionError as cause:
-                grow = format_cli_command(f"topic grow {self._topic} {(partition or 0) + 1}")
-                raise BadLineError(
-                    f"{self.items.input_location}: {cause}", f"`{grow}` adds the partition; or leave the partition out"
-                ) from cause
+                needed = (partition or 0) + 1
+                if await self._grow_new_topic(producer, needed):
+                    continue
+                hint = self._format_grow_hint(needed)
+                await producer.flush()
+                self.outcome.count_finished_batches()
+                if producer.transaction_state is None and self.outcome.published:
+                    hint += (
+                        ". A second run publishes the earlier records again, so leave them out; "
+                        "--transaction publishes all or nothing"
+                    )
+                raise BadLineError(f"{self.items.input_location}: {cause}", hint) from cause
+
+    async def _look_ahead(self, producer: Producer, chunks: Callable[[], Iterable[bytes]]) -> None:
+        """Raises CliError if the topic lacks a partition that these chunks name. Nothing is sent yet."""
+        partitions = len((await self._cluster.topic(self._topic)).partitions)
+        if not await may_need_more_partitions(chunks(), partitions):
+            return
+        needed = await count_needed_partitions(chunks(), self._items_of(self.names))
+        if needed > partitions and not await self._grow_new_topic(producer, needed):
+            raise CliError(
+                f"the input names partition {needed - 1}, but topic {self._topic!r} has "
+                f"{format_count(partitions, 'partition')}; nothing is published",
+                self._format_grow_hint(needed),
+            )
+
+    async def _grow_new_topic(self, producer: Producer, partitions: int) -> bool:
+        """Whether the topic has grown. Growing moves keys, so a topic that others may use stays as it is."""
+        if not self.is_topic_new or not self.grown_to < partitions <= GROWN_MAX:
+            return False
+        try:
+            await Admin(self._cluster).grow_topic(self._topic, partitions)
+        except KafkaError:
+            return False  # the user may lack the permission; the caller's error names the command
+        self.grown_to = partitions
+
+        async def require_partitions() -> None:
+            if len((await self._cluster.topic(self._topic, fresh=True)).partitions) < partitions:
+                raise UnknownTopicOrPartitionError("the broker does not know the new partitions yet")
+
+        await self._cluster.retrying(require_partitions, what=f"the new partitions of {self._topic!r}")
+        await producer.look_up(self._topic, partitions - 1)
+        return True
+
+    def _format_grow_hint(self, partitions: int) -> str:
+        grow = format_cli_command(f"topic grow {self._topic} {partitions}")
+        return f"`{grow}` adds the partition; or leave the partition out"
 
     def _print_delivery_reports(self) -> None:
         for delivery in self._said:

@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from logeion.client.letter_headers import parse_origin
+
 Headers = list[tuple[str, bytes | None]]
 # A batch stores the difference of two timestamps, which must fit into 64 bits.
 TIMESTAMP_MAX = 1 << 62
@@ -28,7 +30,7 @@ _KCATS = b',"payload":'
 
 
 class Line(msgspec.Struct, forbid_unknown_fields=True):
-    """The fields that a line may have. The record's old place (topic, offset, broker) and ``time`` are ignored."""
+    """The fields that a line may have. The record's old place (topic, offset, broker) and ``time`` are not sent."""
 
     value: msgspec.Raw = _NULL
     key: msgspec.Raw = _NULL
@@ -65,17 +67,19 @@ _decode_text = msgspec.json.Decoder(str | None).decode
 Encode = Callable[[bytes], bytes | None]
 
 
-def parse_record_line(text: bytes, encode_key: Encode | None = None, encode_value: Encode | None = None) -> Item:
-    """The record of this line. Raises ValueError with the reason if there is none."""
+def parse_record_line(
+    text: bytes, encode_key: Encode | None = None, encode_value: Encode | None = None, topic: str = ""
+) -> Item:
+    """The record of this line for ``topic``. Raises ValueError with the reason if there is none."""
     try:
-        return _line_to_item(_decode(text), encode_key, encode_value)
+        return _line_to_item(_decode(text), encode_key, encode_value, topic)
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
     except ValueError:
         if encode_key or encode_value or text.isascii() or not text.startswith(b'{"topic":') or _KCATS not in text:
             raise
     # kcat writes the bytes of a record as they are, also those that are no UTF-8. Latin-1 has a character for each.
-    item = _line_to_item(_decode(text.decode("latin-1").encode()), None, None)
+    item = _line_to_item(_decode(text.decode("latin-1").encode()), None, None, topic)
     headers = [
         (name.encode("latin-1").decode(errors="surrogateescape"), _utf8_to_latin1(part)) for name, part in item.headers
     ]
@@ -86,7 +90,7 @@ def _utf8_to_latin1(part: bytes | None) -> bytes | None:
     return None if part is None else part.decode().encode("latin-1")
 
 
-def _line_to_item(line: Line, encode_key: Encode | None, encode_value: Encode | None) -> Item:
+def _line_to_item(line: Line, encode_key: Encode | None, encode_value: Encode | None, topic: str) -> Item:
     if line.payload:
         if line.value is not _NULL:
             raise ValueError("the object has both `value` and `payload`")
@@ -111,9 +115,18 @@ def _line_to_item(line: Line, encode_key: Encode | None, encode_value: Encode | 
         _encode_key_or_value("value", line.value, line.value_base64, line.value_schema_id, encode_value),
         _encode_key_or_value("key", line.key, line.key_base64, line.key_schema_id, encode_key),
         headers,
-        line.partition,
+        _choose_partition(line, headers, topic) if headers and line.partition is not None else line.partition,
         line.timestamp,
     )
+
+
+def _choose_partition(line: Line, headers: Headers, topic: str) -> int | None:
+    """A dead letter that returns to its topic goes to its record's partition. The line has that of the letter."""
+    origin = parse_origin(headers)
+    # A record that has returned before still has the headers. A copy of its topic leaves it where it is.
+    if origin is None or origin.place.topic != topic or bytes(line.topic) == msgspec.json.encode(topic):
+        return line.partition
+    return origin.home_partition
 
 
 def _parse_headers(headers: msgspec.Raw) -> Iterable[tuple[str, str | None]]:

@@ -6,8 +6,8 @@ import { h, show } from "./dom.js";
 import { eventList } from "./events.js";
 import { plural, short } from "./format.js";
 import {
-  card, detail, empty, figure, finding, hiddenFigures, linkTo, listing, listTable, named, noneSeen, notice, offered,
-  onDemand, recordsLink, tiles, wholeTable,
+  card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen, notice,
+  offered, onDemand, readerFindings, recordsLink, tiles, wholeTable,
 } from "./parts.js";
 import { badges, lagOf, outlook, rateOf, ratesChart, TIMES } from "./readers.js";
 
@@ -60,11 +60,13 @@ export function groupPage(visit) {
       getCalmly("events", { group: name, match: "group.rebalance", limit: REBALANCES_SHOWN })
         .catch(() => ({ events: [] })),
     ]);
-    show(tools, offered(group.may, ["reset", "Reset offsets", () => resetGroup(group)]));
+    const letters = link("Dead letters", "letters", { name, of: "group" }, "button");
+    const reset = offered(group.may, ["reset", "Reset offsets", () => resetGroup(group)]);
+    show(tools, group.may.includes("see_letters") && letters, reset);
     const protocol = h("span.muted", `${group.state}, protocol ${group.type}`);
     const none = group.member_count === null ? "You may not see the members." : "No consumer is in this group now.";
     return [
-      h("div.stack", group.attention.map((row) => finding(row)), hiddenFigures(group, "group")),
+      h("div.stack", readerFindings(group), hiddenFigures(group, "group")),
       tiles(["Lag", lagOf(group), "", badges(group)], ...outlook(group, "record")),
       !group.hidden && h("div.pair",
         chart("Lag", [["records", withPast(lags(group, group.at_ms), "group", name, "lag")]]),

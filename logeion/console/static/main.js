@@ -28,7 +28,7 @@ const PAGES = [
 ];
 const fileOf = (name) => `./${LISTS[name] ?? (name || "overview")}.js`;
 // The modules that only `onDemand` names.
-const ACTS = ["./group_acts.js", "./job_acts.js"];
+const ACTS = ["./group_acts.js", "./job_acts.js", "./mute_acts.js"];
 const part = (id) => document.getElementById(id);
 
 /** Repeats `load` while the tab is visible. The returned function starts again, and drops an answer under way. */

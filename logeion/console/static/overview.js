@@ -4,31 +4,25 @@ import { get, getCalmly, keptToken } from "./api.js";
 import { chart, series, withPast } from "./charts.js";
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
-import { bytes, count, plural, short } from "./format.js";
+import { bytes, count, duration, plural, short } from "./format.js";
 import {
-  badge, card, detail, empty, figure, finding, link, nextCommand, notice, PROBLEMS, stateBadge, tiles, topicLink,
-  wholeTable,
+  badge, card, detail, empty, figure, finding, link, mutedLink, named, notice, onDemand, rowButton, stateBadge, table,
+  tiles, topicLink, wholeTable,
 } from "./parts.js";
 
-const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
-const HEALTH = "logeion cluster health";
+const acts = onDemand("./mute_acts.js");
 // The first findings are shown whole, and the next ones by their titles.
 const FINDINGS_WHOLE = 8;
 const FINDINGS_SHOWN = 30;
 const FINDINGS_MAX = 1_000;
 // The page waits this long for the findings. A silent node delays them by seconds.
 const FINDINGS_MS = 150;
-const MEANINGS = {
-  fenced: "It is down, cut off or still starting, and leads nothing.",
-  unreachable: "It does not answer the node that serves this page.",
-  stopping: "It hands its partitions to other nodes.",
-};
 
 let lastFindings = {};
 // A question about traffic that the user may not see would be logged as a denial.
 let seesTraffic = false;
 
-/** The findings about groups and queues; the last ones of this login while an answer is late. */
+/** The findings; the last ones of this login while an answer is late. */
 async function loadFindings() {
   const token = keptToken();
   const asked = getCalmly("attention", { limit: FINDINGS_SHOWN })
@@ -51,20 +45,12 @@ export async function loadOverview() {
   return { ...cluster, attention };
 }
 
-/** The header's badges. "Healthy" says that all readers are known, and that none has a finding. */
-export function healthBadge(cluster) {
-  const { rows, total, complete, settling } = cluster.attention;
+/** The header's badges. "Healthy" says that all findings are known, and that there is none. */
+export function healthBadge({ state, attention: { rows, total, complete, settling } }) {
   const tone = rows.some(({ level }) => level === "error") ? "bad" : "warn";
   const findings = total > 0 && link(plural(total, "finding"), "", {}, `badge.${tone}`);
-  if (cluster.healthy) return findings || (complete && !settling ? badge("Healthy", "good") : badge("Readers unknown"));
-  return [troubleBadge(cluster), findings];
-}
-
-function troubleBadge(cluster) {
-  if (cluster.losses.length) return badge("Data lost", "bad");
-  const outage =
-    cluster.controller === null || cluster.offline.total || cluster.stalled.total || cluster.under_min_isr.total;
-  return outage ? badge("Outage", "bad") : badge("Degraded", "warn");
+  if (state) return [badge(state, state === "Degraded" ? "warn" : "bad"), findings];
+  return findings || (complete && !settling ? badge("Healthy", "good") : badge("Readers unknown"));
 }
 
 const counted = (counter) => (seesTraffic ? withPast(series(counter), "cluster", "", counter) : series(counter));
@@ -75,6 +61,7 @@ export function recordsChart(lineOf = series) {
 }
 
 export function overviewPage(visit) {
+  if (visit.parameters.findings === "muted") return { title: "Muted", trail: [["Overview", ""]], draw: drawMuted };
   async function draw() {
     const all = visit.parameters.findings === "all" && getCalmly("attention", { limit: FINDINGS_MAX });
     const [cluster, { events }, attention] = await Promise.all([loadOverview(), get("events", { limit: 60 }), all]);
@@ -102,47 +89,53 @@ export function overviewPage(visit) {
   return { draw };
 }
 
-/** Errors come first, then warnings. Within each, nodes come before the readers that depend on them. */
-function problems(cluster, showsAll) {
-  const away = cluster.nodes.filter((node) => node.state !== "running");
-  const partitions = Object.entries({ stalled: STALLED, ...PROBLEMS }).map(([name, [text, tone]]) => {
-    const { total, rows } = cluster[name];
-    const links = rows.map(topicLink);
-    const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
-    const verb = total === 1 ? "is" : "are";
-    const progress = name === "reassigning" ? link("Show the progress", "nodes") : nextCommand(HEALTH);
-    return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more, progress);
-  });
-  const { rows, total, complete, settling, late } = cluster.attention;
-  const whole = showsAll ? rows.length : FINDINGS_WHOLE;
-  const rank = (shown) => ["bad", "warn", "plain"].findIndex((tone) => shown.classList.contains(tone));
-  const outage = (text) => notice("bad", text, nextCommand(HEALTH));
-  const full = cluster.nodes.filter((node) => node.disk_full);
+async function drawMuted() {
+  const muted = getCalmly("attention", { muted: true, limit: FINDINGS_MAX });
+  const [{ rows }, mutes] = await Promise.all([muted, get("mutes")]);
+  const ends = ({ until_ms }) => (until_ms === null ? "never" : `in ${duration(until_ms - mutes.at_ms)}`);
+  const unmute = (row) => row.may_mute && rowButton("Unmute", subjectOf(row), () => acts.unmute(row));
+  const columns = [["Subject", subjectOf, "name"], ["Ends", ends], ["", unmute, "number"]];
   return [
-    cluster.controller === null && outage("The metadata quorum has no leader. This page may be out of date."),
-    cluster.losses.map((loss) => notice("bad", `${loss}. To clear this: logeion cluster losses --acknowledge`)),
-    away.map((node) => outage(`Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
-    cluster.unreachable.map(outage),
-    full.map((node) => outage(`The disk of node ${node.node} is full. It refuses new records.`)),
-    partitions,
-    rows.slice(0, whole).map((row) => finding(row, row.reader)),
+    h("div.stack", rows.map((row) => finding({ ...row, title: subjectLink(row) }))),
+    card("Mutes", mutes.total ? table(mutes.rows, subjectOf, columns) : empty("Nothing is muted.")),
+  ];
+}
+
+const subjectOf = ({ subject, name }) => `${subject} ${name}`;
+
+function subjectLink({ title, subject, name }) {
+  if (subject === "cluster" || subject === "client") return title;
+  return subject === "node" ? link(title, "nodes") : link(title, subject, { name });
+}
+
+/** The node's list of findings, and what it may lack. */
+function problems(cluster, showsAll) {
+  const { rows, total, muted = 0, mutes, complete, settling, late } = cluster.attention;
+  const whole = showsAll ? rows.length : FINDINGS_WHOLE;
+  function show(row) {
+    // The overview has the first partitions of some kinds, under the kind's name.
+    const links = new Map(cluster[row.kind]?.rows?.map((partition) => [named(partition), topicLink(partition)]));
+    const words = links.size ? row.detail.split(/([\w.-]+-\d+)/).map((word) => links.get(word) ?? word) : row.detail;
+    const mute = row.may_mute && rowButton("Mute", subjectOf(row), () => acts.mute(row));
+    return finding({ ...row, title: subjectLink(row), detail: words }, mute);
+  }
+  const moving = cluster.reassigning.total;
+  return [
+    rows.slice(0, whole).map(show),
     furtherFindings(rows.slice(whole), total - whole),
+    moving > 0 && notice("plain", `${plural(moving, "partition")} being moved:`, link("Show the progress", "nodes")),
     settling && notice("plain", "A coordinator has just moved. Some findings may be missing for a minute."),
-    !complete && !late &&
-      notice("plain", "The state of some groups is unknown: their node is starting or does not answer."),
-    cluster.tiering.map((problem) => notice("warn", problem, nextCommand(HEALTH))),
-    cluster.mirror_stops > 0
-      ? notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors"))
-      : cluster.mirror_problems.map((problem) => notice("warn", problem, link("Mirrors", "mirrors"))),
+    !complete && !late && notice("plain", "Some findings may be missing: a node is starting or does not answer."),
     cluster.set_aside.map((text) => notice("plain", text)),
     cluster.hidden && notice("plain", "Health and counts cover only the topics that you may describe."),
-  ].flat().filter(Boolean).sort((left, right) => rank(left) - rank(right));
+    mutedLink(muted, mutes),
+  ];
 }
 
 /** One notice for the titles of the errors, and one for those of the warnings. The last one leads to all findings. */
 function furtherFindings(rows, total) {
   const titles = (wanted) =>
-    rows.filter(({ level }) => level === wanted).map(({ title, reader, name }) => link(title, reader, { name }));
+    rows.filter(({ level }) => level === wanted).map((row) => h("span", subjectLink(row)));
   const [errors, warnings] = [titles("error"), titles("warning")];
   const all = total > 0 && h("span.next", link(`Show ${plural(total, "more finding")} in full`, "", { findings: "all" }));
   if (errors.length && !warnings.length) return [notice("bad.titles", errors, all)];

@@ -72,18 +72,24 @@ export function notice(tone, ...content) {
   return h(`p.notice.${tone}`, content);
 }
 
-/** The command that an operator should run next. */
-export function nextCommand(command) {
-  return command && h("span.next", h("code", command), copyButton("Copy", command));
+/** A row of `/api/attention`. Its `title` and `detail` may have links. */
+export function finding({ level, title, detail, next }, action) {
+  return h(`p.notice.finding.${level === "error" ? "bad" : "warn"}`,
+    h("b", title),
+    h("span.detail", detail),
+    (next || action) && h("span.next", next && [h("code", next), copyButton("Copy", next)], action),
+  );
 }
 
-/** A row of `/api/attention`. With `page`, its title leads there. */
-export function finding({ level, name, title, detail, next }, page) {
-  return h(`p.notice.finding.${level === "error" ? "bad" : "warn"}`,
-    h("b", page ? link(title, page, { name }) : title),
-    h("span.detail", detail),
-    nextCommand(next),
-  );
+/** The way to the muted findings, if there are some or may be. */
+export function mutedLink(findings, mutes = 0) {
+  const text = findings ? plural(findings, "muted finding") : plural(mutes, "mute");
+  return findings + mutes > 0 && h("p.muted", link(`Show ${text}`, "", { findings: "muted" }));
+}
+
+/** The findings of a group or queue. */
+export function readerFindings({ attention, muted = [] }) {
+  return [attention.map((row) => finding(row)), mutedLink(muted.length)];
 }
 
 export function card(title, content, action) {

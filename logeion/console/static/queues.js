@@ -5,8 +5,8 @@ import { chart, series, topChart, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
-  badge, bold, card, detail, empty, figure, finding, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen,
-  notice, recordsLink, tiles,
+  badge, bold, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen,
+  notice, readerFindings, recordsLink, tiles,
 } from "./parts.js";
 import { badges, outlook, ratesChart, TIMES } from "./readers.js";
 
@@ -64,7 +64,7 @@ export function queuePage(visit) {
     const none = queue.hidden ? "You may see none of its partitions." : "No worker has fetched yet.";
     const partitions = queue.total ? partitionTable(visit, queue) : empty(none);
     return [
-      h("div.stack", queue.attention.map((row) => finding(row))),
+      h("div.stack", readerFindings(queue)),
       incomplete(queue),
       hiddenFigures(queue, "queue"),
       holdsLetters(queue, queue.at_ms) && notice("bad",

@@ -44,11 +44,13 @@ export async function publish(topic) {
       "--key-subject": encoded("key") && ofKey?.subject,
       "--subject": encoded("value") && (values.subject || ofValue?.subject),
       "--message": values.message || null,
+      "--partitioner": values.crc32 && "crc32",
     });
   }
-  async function send({ raw, subject, message, ...values }) {
+  async function send({ raw, subject, message, crc32, ...values }) {
     const encoding = { raw, subject: subject || undefined, message: message || undefined };
-    return published(await post("record/publish", { topic: topic.name, ...recordOf(values), ...encoding }));
+    const place = { topic: topic.name, partitioner: crc32 ? "crc32" : undefined };
+    return published(await post("record/publish", { ...place, ...recordOf(values), ...encoding }));
   }
   act({
     title: `Publish to ${topic.name}`,
@@ -56,6 +58,10 @@ export async function publish(topic) {
     fields: [
       { name: "key", placeholder: "none", half: true },
       partitionField(topic, "by key"),
+      {
+        name: "crc32", label: "Place the key as confluent-kafka and kcat do (crc32)", type: "checkbox",
+        when: ({ key, partition }) => key !== "" && partition === undefined,
+      },
       { name: "tombstone", label: "No value (a tombstone)", type: "checkbox" },
       { name: "value", type: "lines", rows: 5, when: ({ tombstone }) => !tombstone },
       { name: "raw", label: "Raw: send as typed, without a schema", type: "checkbox", when: () => hasRegistry },
@@ -106,19 +112,25 @@ export function sendAgain(place, transaction) {
   });
 }
 
+/** The filters among the parameters of the page of records. */
+export const filtersOf = ({ key, contains, field, equals, committed }) =>
+  ({ key, contains, field, equals: field && equals, committed });
+
 /** `search` has the parameters of the page of records. */
-export function download(topic, { partition, contains, field, equals }) {
+export function download(topic, search) {
+  const { partition, key, contains, field } = search;
   const file = `${topic.name}.jsonl`;
   const options = { all: "All records", offset: "By offset", time: "By time" };
   const bound = (type, name, label) =>
     ({ name, label, type: type === "time" ? type : "number", half: true, when: ({ range }) => range === type });
-  const filters = Boolean(contains || field);
+  const onlyCommitted = Boolean(search.committed);
+  const filters = Boolean(key || contains || field);
 
   async function send({ range, filtered, ...bounds }) {
     const closing = new AbortController();
     dialog.addEventListener("close", () => closing.abort(), { once: true });
     try {
-      const query = { topic: topic.name, ...bounds, ...(filtered && { contains, field, equals: field && equals }) };
+      const query = { topic: topic.name, ...(filtered && filtersOf(search)), ...bounds };
       const lines = await getFile("download", query, closing.signal);
       if (!lines.size) throw new Error("this range has no such records");
       const href = URL.createObjectURL(lines);
@@ -141,21 +153,20 @@ export function download(topic, { partition, contains, field, equals }) {
       bound("time", "time_ms", "From local time"),
       bound("time", "end_time_ms", "Before local time"),
       { name: "filtered", label: "Apply the page's filter", type: "checkbox", value: true, when: () => filters },
-      { name: "committed", label: "Leave out open and aborted transactions", type: "checkbox" },
+      { name: "committed", label: "Leave out open and aborted transactions", type: "checkbox", value: onlyCommitted },
     ],
     verb: "Download",
-    command: (logeion, values) => `${consumeCommand(logeion, topic.name, values)} > ${quote(file)}`,
+    command: (logeion, values) => `${consumeCommand(logeion, topic.name, search, values)} > ${quote(file)}`,
     send,
   });
 }
 
-function consumeCommand(logeion, topic, { partition, offset, end_offset, time_ms, end_time_ms, filtered, committed }) {
-  if (filtered) throw new RangeError("consume has no such filter");
-  const from = time_ms === undefined ? offset : `@${isoTime(time_ms)}`;
-  // The range limits the number of records in one partition, so the command need not read to the end.
-  const most = partition !== undefined && end_offset > (offset ?? 0) && end_offset - (offset ?? 0);
-  const options = { "-p": partition, "--from": from, "-n": most, "--committed": committed, "-o": "json" };
-  const read = logeion("consume", [topic], options);
-  if (end_offset !== undefined) return `${read} | jq -c 'select(.offset < ${end_offset})'`;
-  return end_time_ms === undefined ? read : `${read} | jq -c 'select(.timestamp < ${end_time_ms})'`;
+function consumeCommand(logeion, topic, search, values) {
+  const { partition, offset, end_offset, time_ms, end_time_ms, filtered, committed } = values;
+  const { key, contains, field, equals } = filtered ? filtersOf(search) : {};
+  const time = (ms) => ms !== undefined && isoTime(ms);
+  const range = { "--from": offset, "--to": end_offset, "--since": time(time_ms), "--until": time(end_time_ms) };
+  const filters = Object.entries({ key, contains, field, equals }).filter(([, text]) => text);
+  const chosen = Object.fromEntries(filters.map(([name, text]) => [`--${name}`, text]));
+  return logeion("consume", [topic], { "-p": partition, ...range, ...chosen, "--committed": committed, "-o": "json" });
 }

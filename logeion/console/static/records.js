@@ -5,9 +5,10 @@ import { h, show } from "./dom.js";
 import { bytes, count, moment, plural, sentence } from "./format.js";
 import { badge, button, card, choice, empty, notice, offered, table } from "./parts.js";
 import { openRecord, transactionBadge } from "./record.js";
-import { download, publish } from "./record_acts.js";
+import { download, filtersOf, publish } from "./record_acts.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
+const TRANSACTIONS = { "": "All", true: "Committed" };
 // A search without a match shows its progress this often.
 const SEARCH_MS = 1_500;
 
@@ -44,11 +45,13 @@ export function recordsPage(visit) {
   return { title: "Records", trail, tools: [actions, form(visit.parameters, searchFor)], draw, forget };
 }
 
-function queryOf({ topic, partition, from = "newest", offset, time, contains, field, equals, limit, cursor }) {
+function queryOf(parameters) {
+  const { topic, partition, from = "newest", offset, time, until, limit, cursor } = parameters;
   const order = from === "newest" || from === "live" ? "newest" : "oldest";
   const time_ms = from === "time" && time ? new Date(time).getTime() : "";
   const start = { order, time_ms, offset: from === "offset" ? offset : "" };
-  return { topic, partition, ...start, contains, field, equals: field && equals, limit: limit || 50, cursor };
+  const end_time_ms = until ? new Date(until).getTime() : "";
+  return { topic, partition, ...start, end_time_ms, ...filtersOf(parameters), limit: limit || 50, cursor };
 }
 
 const isSearching = ({ found, stopped }) => found.more && !found.records.length && !stopped;
@@ -90,8 +93,11 @@ function form(parameters, searchFor) {
     h("label", "From", from),
     offset,
     time,
+    field("Until", "until", { type: "datetime-local", step: 1 }),
     field("Partition", "partition", { type: "number", min: 0, placeholder: "all", class: "narrow" }),
     field("Limit", "limit", { type: "number", min: 1, max: 500, placeholder: "50", class: "narrow" }),
+    h("label", "Transactions", choice({ name: "committed" }, TRANSACTIONS, parameters.committed)),
+    field("Key", "key", { placeholder: "any", autocapitalize: "off" }, "share"),
     field("Contains", "contains", { type: "search", placeholder: "key, value or header" }, "grow"),
     field("Field of the value", "field", { placeholder: "customer.id", autocapitalize: "off" }, "share"),
     field("Equals", "equals", { placeholder: "anything", autocapitalize: "off" }, "share"),
