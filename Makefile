@@ -24,7 +24,7 @@ KILLS ?= 500
 LIMITS ?= bench.limits bench.large_requests bench.large_work bench.neighbours bench.validation bench.registry bench.jobs \
 	bench.queues bench.streams bench.export bench.console bench.many_replicas bench.saturated bench.overload \
 	bench.old_logs bench.group_memory bench.idle_groups bench.queue_memory bench.micro.groups bench.micro.plugin \
-	bench.node_kills bench.idle_group_tools
+	bench.node_kills bench.planned_moves bench.idle_group_tools
 MARKS ?= not release
 # The tests of compiled modules, and those whose nodes meet foreign clients and faults.
 COMPILED_TESTS := $(addprefix tests/,access actors authentication cluster interop log steering testing wire)
@@ -146,6 +146,10 @@ test-compiled: TESTS = $(COMPILED_TESTS)
 test-compiled: compile ## unit tests, clusters, foreign clients and faults, with pytest's own process compiled too
 	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
 
+.PHONY: test-processes
+test-processes: install ## forks, exits, pools and signals on the oldest and the newest Python, and on 3.13 (needs micromamba)
+	$(PY) -m tests.matrix.processes
+
 .PHONY: long-tests
 long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
 	$(PY) -m tests.manual.downloads trino
@@ -182,6 +186,7 @@ sim-group: install
 sim-consumer: install
 	$(PY) -m tests.sim.consumer_world --start $(SEED) --seeds $(SEEDS)
 	$(PY) -m tests.sim.handler_world --start $(SEED) --seeds $(SEEDS)
+	$(PY) -m tests.sim.retry_world --start $(SEED) --seeds $(SEEDS)
 
 sim-raft: install
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)
@@ -205,6 +210,10 @@ chaos: compile ## MINUTES=10 of faults of power, network, disks, clocks and proc
 .PHONY: process-chaos
 process-chaos: compile ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
 	$(PY) -m tests.soak.chaos --minutes $(MINUTES) --seed $(SEED)
+
+.PHONY: service-faults
+service-faults: compile ## MINUTES=10 of the README's service with bad records, an outage and two deploys, judged: SEED=0
+	$(PY) -m tests.soak.service --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: transaction-kills
 transaction-kills: compile ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
@@ -281,7 +290,8 @@ kafka-peer: tools ## run the interop tests against a real Apache Kafka instead o
 client-peer: tools ## run the integration tests of the client and of streams against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
-		tests/client/test_run.py tests/client/test_transactions.py tests/streams/test_broker.py -k 'not queues.md'
+		tests/client/test_run.py tests/client/test_run_safe.py tests/client/test_rebalances.py \
+		tests/client/test_transactions.py tests/streams/test_broker.py tests/cli/test_letters.py -k 'not queues.md'
 	$(PY) -m tests.harness.peers fetch queues
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
 		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'

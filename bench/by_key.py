@@ -21,8 +21,8 @@ from bench.loads.by_key import AT_ONCE, WAIT_S, WAYS
 from tests.harness.tools import ROOT
 
 TOPIC, PARTITIONS, KEYS, VALUE_BYTES = "by-key", 6, 10_000, 100
-# How long one handler in 200 takes.
-LOADS = {"uniform": WAIT_S, "slow": 1.0}
+# How long one handler in 200 takes, and of how many records one is bad. The recipe has no way to handle those.
+LOADS = {"uniform": (WAIT_S, 0), "slow": (1.0, 0), "bad": (WAIT_S, 1000)}
 
 
 def fill(bootstrap: str, count: int) -> None:
@@ -39,8 +39,11 @@ def fill(bootstrap: str, count: int) -> None:
 def measure(way: str, bootstrap: str, seconds: float) -> Figures:
     """Fails if a record begins before the previous one of its key has ended."""
     figures = {}
-    for load, slow_s in LOADS.items():
-        command = [sys.executable, "-m", "bench.loads.by_key", way, bootstrap, TOPIC, str(slow_s), str(seconds)]
+    for load, (slow_s, bad_every) in LOADS.items():
+        if bad_every and way == "recipe":
+            continue
+        arguments = way, bootstrap, TOPIC, slow_s, bad_every, seconds
+        command = [sys.executable, "-m", "bench.loads.by_key", *map(str, arguments)]
         environment = os.environ | {"LOGEION_BUILD": "plain"}
         with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, cwd=ROOT) as consumer:
             try:

@@ -89,7 +89,8 @@ def kills(cluster: Cluster, browser: Browser) -> Figures:
         shown(page, "td.epoch", f"^(?!{epoch}$)")
         times.append(time.monotonic() - began)
     yield f"killed leader shown, slowest of {KILLS}, ms", max(times) * 1000
-    shown(page, "#health", "Healthy")
+    # A busy machine has findings of its own, such as a slow disk.
+    shown(page, "#health", r"^(Healthy|\d+ finding)")
     began = time.monotonic()
     cluster.kill(leader)
     shown(page, "#health", "Degraded|Outage")

@@ -1,8 +1,12 @@
-"""Compares how long a producer waits after `kill -9` of one of three nodes. Both systems have their default timeouts.
+"""Compares how long clients pause when one of three nodes is lost. Systems and clients have their default timeouts.
 
-An idempotent producer (confluent-kafka) writes to 12 partitions with three replicas. Each round kills all processes of
-the node that leads the most partitions. The node starts again only after the others have taken over. The pause is the
-longest wait of a record. In the end the topic must have every record once, in order.
+A producer and a consumer in a group, each of confluent-kafka, of Java's client and of Logeion's, watch the same faults.
+A kill is `kill -9` of all processes of a node. A silence is SIGSTOP: like a host without power, the node closes no
+connection. The nodes take turns, and each leads a third of the partitions when it is lost. A pause is the longest
+wait of a record. In the end, the topic of confluent-kafka's producer must have every record once, in order.
+
+Java's client waits 30 s for a silent node. So only the first silences last until it has resumed, and count for it.
+A kill ends a silence after two minutes at most. The result is saved after each system.
 """
 
 from __future__ import annotations
@@ -10,25 +14,38 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
-import statistics
+import signal
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from unittest import mock
 
-from bench.harness import results
+from bench.figures import pages
+from bench.harness import report, results
 from bench.harness.clusters import NODES, Trio, kafka_trio
 from bench.harness.processes import tree
-from bench.harness.rounds import Figures, Rounds, finish, in_turn, parser_for
+from bench.harness.rounds import Figures, parser_for
 from bench.harness.systems import kill_tree
 from bench.loads.numbered import WITHIN_S, Numbered
+from bench.loads.watchers import CONFLUENT, JAVA, NAMES, READ, WRITTEN, Watchers, watching
+from bench.loads.watchers import PARTITIONS as WATCHED_PARTITIONS
+from logeion.actors.runtime import signals
+from logeion.wire import apis
 from tests.harness.cluster import view_at
-from tests.harness.peers import running
+from tests.harness.peers import KAFKA_JVM, kafka_version, running
 from tests.harness.polling import until
 from tests.harness.served import served
+from tests.harness.wire_client import ask
 
 TOPIC, PARTITIONS, RATE = "failover", 12, 200
+FAULTS = {"kill": signal.SIGKILL, "silence": signal.SIGSTOP}
+# The seconds of undisturbed load before a fault.
+REST_S = 0.5
+# The seconds after a fault whose records count. Logeion closes connections of librdkafka up to 2.5 s after a silence.
+WATCHED_S = {"kill": 1.5, "silence": 3.0}
+ELECT_LEADERS = 43
 # A cluster, and a function that starts a killed node again and returns its process id.
 Restartable = tuple[Trio, Callable[[int], int]]
 
@@ -69,49 +86,89 @@ def kafka(folder: Path) -> Iterator[Restartable]:
 SYSTEMS = {"plain-ack": run_plain_logeion, "logeion-ack": logeion, "kafka": kafka}
 
 
-def busiest_node(trio: Trio) -> int:
-    """The node that leads the most partitions, once all replicas are in sync."""
+def restore_leaders(trio: Trio) -> None:
+    """Waits until all replicas are in sync, and each partition has its preferred leader."""
     nodes = trio.bootstrap.split(",")
     until(lambda: all(view_at(node, WITHIN_S).whole(NODES) for node in nodes), WITHIN_S, "all replicas are in sync")
-    partitions = view_at(nodes[0], WITHIN_S).partitions
-    return statistics.mode(partitions[f"{TOPIC}-{index}"].leader for index in range(PARTITIONS))
+
+    def elect() -> bool:
+        ask(nodes[0], ELECT_LEADERS, 2, apis.ElectLeadersRequest(0, None, 10_000), WITHIN_S)
+        return all(state.leader == state.replicas[0] for state in view_at(nodes[0], WITHIN_S).partitions.values())
+
+    until(elect, WITHIN_S, "the preferred leaders")
 
 
-def measure(system: str, options: argparse.Namespace) -> Rounds:
+def watch_fault(fault: str, victims: set[int], load: Numbered, watchers: Watchers, names: list[str]) -> Figures:
+    """The pauses of these watchers, and of confluent-kafka's producer."""
+
+    def wait_for_clients(awaited: list[str], moment: float) -> None:
+        until(lambda: not watchers.behind(awaited, moment), WITHIN_S, lambda: str(watchers.behind(awaited, moment)))
+        load.catch_up()
+
+    wait_for_clients(NAMES, time.monotonic() + REST_S)
+    began = time.monotonic()
+    ended = began + WATCHED_S[fault]
+    try:
+        signals.send_signal(victims, FAULTS[fault])
+        wait_for_clients(names, ended)
+    except AssertionError as error:
+        print(f"The node is killed, so these pauses are lower bounds: {error}", file=sys.stderr)
+    finally:
+        kill_tree(victims)
+    wait_for_clients(names, ended)
+    # A record that was sent just before the fault may wait longest.
+    span = began - 0.1, ended
+    pauses = {name: watchers.longest_wait(name, *span) for name in names}
+    return {f"{CONFLUENT} producer": max(load.waits_between(*span)) / 1000} | pauses
+
+
+def measure(system: str, options: argparse.Namespace) -> dict[str, list[Figures]]:
+    """The pauses of each fault, by its kind."""
+    counts = dict.fromkeys(FAULTS, options.rounds)
+    if system == "kafka":
+        counts = {"kill": options.kafka_kills, "silence": options.kafka_silences}
+    found: dict[str, list[Figures]] = {fault: [] for fault in FAULTS}
+    faults = [fault for fault, count in counts.items() for _ in range(count)]
     with (
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder,
         SYSTEMS[system](Path(folder)) as (trio, restart),
     ):
-        trio.create_topic(TOPIC, PARTITIONS)
-
-        def one_kill(_system: str, number: int) -> Figures:
-            time.sleep(options.rest_seconds)
-            node = busiest_node(trio)
-            victims = tree(trio.roots[node - 1])
-            load.catch_up()
-            killed = time.monotonic()
-            kill_tree(victims)
-            # Each partition gets records in this time.
-            time.sleep(1.0)
-            load.catch_up()
-            pause_ms = max(load.waits_between(killed, time.monotonic()))
-            if number < options.rounds:
-                trio.roots[node - 1] = restart(node)
-            return {"pause s": pause_ms / 1000}
-
-        with Numbered(trio.bootstrap, TOPIC, PARTITIONS, RATE) as load:
-            until(lambda: len(load.waits) > RATE, WITHIN_S, "the first acknowledgements")
-            rounds = in_turn([system], options.rounds, one_kill)
+        for topic, partitions in ((TOPIC, PARTITIONS), (READ, WATCHED_PARTITIONS), (WRITTEN, WATCHED_PARTITIONS)):
+            trio.create_topic(topic, partitions)
+        with watching(trio.bootstrap) as watchers, Numbered(trio.bootstrap, TOPIC, PARTITIONS, RATE) as load:
+            until(lambda: not watchers.behind(NAMES, 0.0), WITHIN_S, "the first records")
+            for number, fault in enumerate(faults):
+                node = number % NODES + 1
+                restore_leaders(trio)
+                with_java = fault == "kill" or len(found[fault]) < options.java_silences
+                names = [name for name in NAMES if with_java or not name.startswith(JAVA)]
+                found[fault].append(watch_fault(fault, tree(trio.roots[node - 1]), load, watchers, names))
+                shown = ", ".join(f"{name} {pause:.2f}" for name, pause in found[fault][-1].items())
+                print(f"{system}, {fault} of node {node}: {shown}", file=sys.stderr, flush=True)
+                if number + 1 < len(faults):
+                    trio.roots[node - 1] = restart(node)
         load.check()
-    return rounds
+    return found
 
 
 def main() -> None:
     parser = parser_for(__doc__)
-    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
-    parser.add_argument("--rest-seconds", type=float, default=5.0, help="of load before each kill (default 5)")
+    parser.set_defaults(rounds=20)
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=["plain-ack", "kafka"])
+    parser.add_argument("--java-silences", type=int, default=2, help="how many silences count for Java (default 2)")
+    parser.add_argument("--kafka-kills", type=int, default=3)
+    parser.add_argument("--kafka-silences", type=int, default=1)
     options, origin = parser.parse_args(), results.begin()
-    finish("failover", origin, options, {system: measure(system, options)[system] for system in options.systems})
+    parameters = vars(options).copy()
+    figures: dict[str, dict[str, list[Figures]]] = {fault: {} for fault in FAULTS}
+    for system in options.systems:
+        for fault, pauses in measure(system, options).items():
+            figures[fault][system] = pauses
+        if system == "kafka":
+            parameters |= {"kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
+        results.save_step("failover", origin, parameters, figures)
+    print(report.heading("failover"))
+    print(pages.block("failover", {"failover": results.Result(origin, parameters, figures)}), flush=True)
 
 
 if __name__ == "__main__":

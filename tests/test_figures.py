@@ -106,11 +106,25 @@ def test_the_readme_shows_a_failed_load_and_a_cold_kafka_and_each_commit(turn, c
     first, second = (Origin("", commit, "compiled", "", MACHINE) for commit in ("abc1234", "def5678"))
     found = {
         "ordinary-1": Result(first, {"rounds": 1}, {"2000": {"logeion-ack": [turn], "kafka": [good]}}),
-        "failover": Result(second, {"rounds": 1}, {"kafka": [{"pause s": 9.0}]}),
+        "start": Result(second, {"rounds": 1}, {"kafka": [{"idle MiB": 9.0, "first ack s": 9.0}]}),
     }
     readme = pages.block("headline", found).replace("\n", " ")
     assert f"median latency, ms | {cell} | 20 |" in readme
     assert "abc1234 and def5678" in readme and "still took up to 20 %" in readme
+
+
+def test_pauses_show_their_spread_and_how_many_faults_count():
+    ours = [
+        {f"{client} {role}": pause for client in ("confluent-kafka", "Logeion") for role in ("producer", "consumer")}
+        for pause in (0.1,) * 7 + (1.0, 2.0, 9.0)
+    ]
+    ours[0] |= {"Java producer": 30.0, "Java consumer": 31.0}
+    parameters = {"rounds": 10, "kafka": "4.3", "kafka_kills": 3, "kafka_silences": 2}
+    figures = {fault: {"plain-ack": ours} for fault in ("kill", "silence")}
+    found = {"failover": Result(Origin("", "abc1234", "compiled", "", MACHINE), parameters, figures)}
+    readme, page = (pages.block(table, found).replace("\n", " ") for table in ("headline", "failover"))
+    assert readme.count("| 0.10 / 2.0 / 9.0 |") == 4 and "longest of 10 faults; for Kafka, of 3 (kill)" in readme
+    assert "Java's consumer, s | 31 / 31 / 31 (1 of 10 rounds) |" in page
 
 
 def test_a_client_that_fails_late_loses_only_its_own_figures():

@@ -29,12 +29,14 @@ PRODUCT = ("actors", "client", "logeion")
 MAY_CATCH_ALL = re.compile(
     r"actors/(runtime/(shell|actor_process|loop/(actor_scope|shared_threads|turns))|tree/supervisor)\.py|"
     r"logeion/cli/(main|node/up)\.py"
+    r"|logeion/builds/__init__\.py"  # compiled code that cannot be loaded leaves the plain build
     r"|logeion/runner/process\.py"
     r"|actors/gateway/port/authentication\.py"  # one client's handshake does not end the Gateway
     r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times
     r"|logeion/streams/(machine|cluster/tails)\.py"  # on_error decides about what a handler or a class raises
     r"|actors/mirror/(job|local)\.py"  # one mirror's failure does not end the others
     r"|client/queues/(handlers|reasons)\.py"  # a job's failure does not end its worker
+    r"|client/stop_signals\.py"  # after SIGTERM the process exits, whatever its run has raised
     r"|client/database/sql\.py"  # one record's on_commit hook does not drop those of the others
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program
     r"|client/(net/authentication|producer/(deliveries|sender)|blocking/(producer|log_relay|handler_threads))\.py"

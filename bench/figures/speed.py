@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import statistics
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -49,17 +50,23 @@ class Figure(NamedTuple):
     name: str
     title: str = ""
     load: str = ""
+    # Whether a cell also has the 90th percentile and the highest value.
+    spread: bool = False
 
     def label(self, found: Results) -> str:
         return self.title.format(**found[self.step].parameters) or self.name
 
     def rounds(self, found: Results, case: str) -> list[dict[str, Any]]:
         figures = found[self.step].figures
-        return (figures.get(self.load, {}) if self.load else figures).get(case, [])
+        rounds = (figures.get(self.load, {}) if self.load else figures).get(case, [])
+        return rounds if any(self.name in turn or turn.get("flaw") for turn in rounds) else []
 
     def values(self, found: Results, case: str) -> list[float]:
         """The values of the rounds that count. There are none unless most rounds count."""
         rounds = self.rounds(found, case)
+        if self.spread:
+            # Not each fault lasts until the slowest client has resumed.
+            return [figures[self.name] for figures in rounds if self.name in figures]
         values = [figures[self.name] for figures in rounds if not figures.get("flaw")]
         return values if 2 * len(values) > len(rounds) else []
 
@@ -71,6 +78,9 @@ class Figure(NamedTuple):
         if not values:
             return OVERLOADED if all("acked" in figures for figures in rounds) else "failed"
         some = f" ({len(values)} of {len(rounds)} rounds)" if len(values) < len(rounds) else ""
+        if self.spread:
+            ninetieth = sorted(values)[math.ceil(0.9 * len(values)) - 1]
+            return " / ".join(map(number, (statistics.median(values), ninetieth, max(values)))) + some
         return number(statistics.median(values)) + some
 
 
@@ -86,7 +96,7 @@ MAIN = [
     Figure("batches", "produce MB/s", "batches of 1 MB: MB/s produced"),
     Figure("start", "idle MiB", "memory of an idle node, MiB"),
     Figure("start", "first ack s", "start to first acknowledgement, s"),
-    Figure("failover", "pause s", "pause after `kill -9` of one of three nodes, s"),
+    Figure("failover", "confluent-kafka producer", "confluent-kafka's pause after `kill -9` of a node, s", "kill"),
     Figure("partitions", "kill -9: all s", "restart after `kill -9` with {partitions:,} partitions, s"),
 ]
 
@@ -102,12 +112,23 @@ def highest(step: str) -> Figure:
     return Figure(step, "records/s", f"highest rate with a p99 under {P99_MS} ms: records/s", "highest")
 
 
+def fault_pauses(*clients: str) -> list[Figure]:
+    return [
+        Figure("failover", f"{client} {role}", f"{title}: pause of {client}'s {role}, s", fault, spread=True)
+        for fault, title in (("kill", "`kill -9` of a node"), ("silence", "a silent node"))
+        for client in clients
+        for role in ("producer", "consumer")
+    ]
+
+
 # The README's rows. Its columns are the default settings of each system.
 HEADLINE = [
     *MAIN[:2],
     highest("ordinary-1"),
-    *(figure for figure in MAIN if figure.step in ("start", "failover")),
+    *(figure for figure in MAIN if figure.step == "start"),
+    *fault_pauses("confluent-kafka"),
 ]
+BY_KEY_LOADS = {"uniform": "all alike", "slow": "one in 200 takes 1 s", "bad": "`safe=True`, one in 1,000 is bad"}
 DEFAULTS = {system: SYSTEMS[system] for system in ("plain-ack", "logeion-ack", "kafka")}
 FIGURES = [
     *at_rates("ordinary-1", 2000, 10000),
@@ -125,7 +146,8 @@ FIGURES = [
     ),
     Figure("compaction", "produce µs", "producing to a compacted topic: CPU µs a record"),
     Figure("compaction", "compaction µs", "compaction of {records:,} records: CPU µs a record"),
-    *(figure for figure in MAIN if figure.step in ("start", "failover")),
+    *(figure for figure in MAIN if figure.step == "start"),
+    *fault_pauses("confluent-kafka", "Java", "Logeion"),
     Figure("partitions", "created s", "creation of {partitions:,} partitions, s"),
     Figure("partitions", "MiB", "idle: memory, MiB"),
     Figure("partitions", "idle CPU %", "idle: % of a core"),
@@ -152,7 +174,7 @@ FIGURES = [
     *(
         Figure("by-key", f"{load} {unit}", f"{title}: {unit}")
         for unit in ("records/s", "CPU µs a record")
-        for load, title in (("uniform", "all alike"), ("slow", "one in 200 takes 1 s"))
+        for load, title in BY_KEY_LOADS.items()
     ),
     Figure("tracing", "rate", "records a CPU second"),
     Figure("tracing", "µs", "CPU time for a record, µs"),
@@ -171,10 +193,18 @@ def medians(figures: Sequence[Figure], cases: dict[str, str], found: Results) ->
     return table(["", *(cases[case] for case in shown)], rows)
 
 
+def describe_faults(parameters: dict[str, Any]) -> str:
+    kafka = "; for Kafka, of {kafka_kills} (kill) and {kafka_silences} (silent)" if "kafka" in parameters else ""
+    return f"Pauses are the median / 90th percentile / longest of {{rounds}} faults{kafka}.".format(**parameters)
+
+
 def method(*results: Result) -> str:
-    rounds = distinct(str(result.parameters["rounds"]) for result in results)
+    faults = [result.parameters for result in results if "kafka_kills" in result.parameters]
+    rounds = distinct(str(result.parameters["rounds"]) for result in results if result.parameters not in faults)
     kafka = distinct(result.parameters["kafka"] for result in results if "kafka" in result.parameters)
-    return f"Medians of {rounds} rounds{f', beside Apache Kafka {kafka}' if kafka else ''}."
+    beside = f", beside Apache Kafka {kafka}" if kafka else ""
+    first = [f"Medians of {rounds} rounds{beside}."] if rounds else [f"Beside Apache Kafka {kafka}."] * bool(kafka)
+    return " ".join([*first, *map(describe_faults, faults[:1])])
 
 
 def jit_shares(figures: Iterable[Figure], found: Results) -> list[float]:
@@ -204,7 +234,7 @@ def of_step(step: str, found: Results) -> list[str]:
     if step not in found:
         return []
     figures, result = [figure for figure in FIGURES if figure.step == step], found[step]
-    figures = [figure for figure in figures if not figure.load or figure.load in result.figures]
+    figures = [figure for figure in figures if any(figure.rounds(found, case) for case in CASES)]
     both_builds = any(figure.rounds(found, "plain-ack") for figure in figures)
     notes = [method(result), *disturbances(figures, found)]
     return [medians(figures, CASES, found), caption([result], *notes, name_build=not both_builds)]

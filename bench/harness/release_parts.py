@@ -8,7 +8,7 @@ SIMULATORS = (*WORLDS, "group", "consumer", "raft", "readers", "planted")
 PARTS = {
     "tests": ["long-tests", "bench-micro"],
     "sim": [f"sim-{name}" for name in SIMULATORS],
-    "chaos": ["chaos"],
+    "chaos": ["chaos", "service-faults"],
     "kills": [
         "transaction-kills",
         "queue-kills",

@@ -41,7 +41,7 @@ def finish(step: str, origin: results.Origin, options: argparse.Namespace, round
     results.save_step(step, origin, vars(options) | kafka, rounds)
     names = list(next(iter(rounds.values()))[0])
     rows = [
-        [case, *(report.median([figures[name] for figures in found]) for name in names)]
+        [case, *(report.median([figures[name] for figures in found]) if name in found[0] else "-" for name in names)]
         for case, found in rounds.items()
     ]
     print(report.heading(step))

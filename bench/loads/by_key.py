@@ -1,12 +1,15 @@
-"""One consumer of bench/by_key.py: `python -m bench.loads.by_key WAY BOOTSTRAP TOPIC SLOW_S SECONDS`.
+"""One consumer of bench/by_key.py: `python -m bench.loads.by_key WAY BOOTSTRAP TOPIC SLOW_S BAD_EVERY SECONDS`.
 
-It prints its figures as JSON after that many seconds of handling, and goes on until it is killed.
+It prints its figures as JSON after that many seconds of handling, and goes on until it is killed. Unless
+BAD_EVERY is 0, the consumer has ``safe=True``, and each call for one record in that many fails.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import logging
+import os
 import sys
 import threading
 import time
@@ -24,8 +27,9 @@ BATCHES_MAX = 20
 class Work:
     """The handlers. A record's value has its own number, and that of its key's previous record."""
 
-    def __init__(self, slow_s: float) -> None:
-        self.slow_s = slow_s
+    def __init__(self, slow_s: float, bad_every: int) -> None:
+        self.slow_s, self.bad_every = slow_s, bad_every
+        self.failed: set[int] = set()
         self.begun = threading.Event()
         self.finished: set[int] = set()
         self.early: list[int] = []
@@ -34,17 +38,23 @@ class Work:
         """How long this record takes."""
         if not self.finished:
             self.begun.set()
-        if value["after"] >= 0 and value["after"] not in self.finished:
+        if value["after"] >= 0 and value["after"] not in self.finished and value["after"] not in self.failed:
             self.early.append(value["id"])
         return self.slow_s if value["id"] % SLOW_EVERY == SLOW_EVERY - 1 else WAIT_S
 
+    def end(self, number: int) -> None:
+        if self.bad_every and number % self.bad_every == self.bad_every // 2:
+            self.failed.add(number)
+            raise ValueError(f"record {number} is bad")
+        self.finished.add(number)
+
     async def handle(self, record: Any) -> None:
         await asyncio.sleep(self.begin(record.value))
-        self.finished.add(record.value["id"])
+        self.end(record.value["id"])
 
     def handle_blocking(self, record: Any) -> None:
         time.sleep(self.begin(record.value))
-        self.finished.add(record.value["id"])
+        self.end(record.value["id"])
 
     def report(self, seconds: float) -> None:
         self.begun.wait()
@@ -103,10 +113,12 @@ async def follow_recipe(work: Work, bootstrap: str, topic: Any, **settings: Any)
 WAYS: dict[str, Any] = {"run-tasks": run_tasks, "run-threads": run_threads, "recipe": follow_recipe}
 
 
-def main(way: str, bootstrap: str, name: str, slow_s: str, seconds: str) -> None:
-    work, topic = Work(float(slow_s)), logeion.Topic(name, key=str, value=dict)
+def main(way: str, bootstrap: str, name: str, slow_s: str, bad_every: str, seconds: str) -> None:
+    work, topic = Work(float(slow_s), int(bad_every)), logeion.Topic(name, key=str, value=dict)
     threading.Thread(target=work.report, args=(float(seconds),), daemon=True).start()
-    if coroutine := WAYS[way](work, bootstrap, topic, group=uuid.uuid4().hex, auto_offset_reset="earliest"):
+    logging.getLogger("logeion.client").addHandler(logging.FileHandler(os.devnull))
+    settings = {"group": uuid.uuid4().hex, "auto_offset_reset": "earliest", "safe": work.bad_every > 0}
+    if coroutine := WAYS[way](work, bootstrap, topic, **settings):
         asyncio.run(coroutine)
 
 

@@ -87,7 +87,7 @@ def test_doctor_checks_what_it_may_and_takes_a_missing_right_for_no_problem(guar
     found = json.loads(run("doctor", "-o", "json", "-b", guarded.bootstrap, capsys=capsys)[1])
     client.admin.delete_acls([denial])
     verdicts = {item["check"]: item["verdict"] for item in found}
-    assert verdicts.items() >= {"address": "ok", "health": "warning", "hosts": "warning"}.items()
+    assert verdicts.items() >= {"address": "ok", "health": "warning", "host": "warning"}.items()
 
 
 def test_group_lag_shows_the_groups_that_the_user_may_describe(guarded, client, capsys):

@@ -93,6 +93,32 @@ def shop(node, command):
         yield client
 
 
+def reject(record):
+    raise logeion.RejectError("no stock")
+
+
+def test_the_teams_service_keeps_dead_letters_and_redrives_them(shop, command):
+    shop.producer().send("shop-sales", b"teapot").result(PATIENCE_S)
+    with shop.consume("shop-sales", group="shop-billing", safe=True, until="end") as sales:
+        sales.run(reject, concurrency=1)
+    assert "no stock" in command("shop", "group letters shop-billing")
+    assert "sent 1 record" in command("shop", "group redrive shop-billing -y")
+
+
+@pytest.mark.parametrize(("user", "exists"), [("nobody", False), ("viewer", False), ("viewer", True)])
+def test_a_service_that_may_not_write_its_dead_letters_does_not_start(node, user, exists):
+    group = f"own-{user}-{exists}"
+    if exists:
+        with node.connect("admin") as client:
+            client.admin.create_topic(f"dlq.{group}")
+    with (
+        node.connect(user) as client,
+        client.consume("own", group=group, safe=True, until="end") as consumer,
+        pytest.raises(logeion.errors.ConfigError, match=f"dlq.{group}.*WRITE permission"),
+    ):
+        consumer.run(reject, concurrency=1)
+
+
 def test_the_team_imports_consumes_and_redrives_and_sees_only_its_own(shop, command):
     command("shop", "topic create shop-jobs")
     for _ in range(2):

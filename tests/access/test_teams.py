@@ -16,6 +16,7 @@ from logeion.actors.gateway.groups import hidden_readers
 from logeion.actors.runtime.cluster.permissions import TOPIC
 from logeion.client.admin import redrive_harms
 from logeion.client.admin.admin import Admin
+from logeion.client.admin.letter_sources import LetterSource
 from tests.cli.test_usage import run
 from tests.client.queues import PATIENCE_S, jobs, next_job
 from tests.client.transactions import committed
@@ -38,7 +39,7 @@ def check(broker, topic):
         warnings = []
         async with logeion.aio.connect(broker.bootstrap) as client:
             return await redrive_harms.find_redrive_side_effects(
-                client.cluster, "queue", [topic], warnings.append
+                client.cluster, LetterSource("queue", "dlq.queue", True, frozenset()), [topic], warnings.append
             ), warnings
 
     return asyncio.run(ask())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.gateway.port.tokens import _make_tls_context
-from logeion.actors.lanes import lookups, pem, watched
+from logeion.actors.lanes import pem, watched
 from logeion.actors.lanes.bind import resolve_bind_address
 from logeion.actors.lanes.tls import cluster_ssl_context, find_certificate_problems, listener_ssl_context
 from logeion.actors.launch.secured import security_warnings
@@ -207,35 +206,3 @@ def test_special_addresses_are_known_in_every_spelling() -> None:
 def test_the_canonical_form_of_a_host_is_ascii_and_final(text: str) -> None:
     host = canonical_host(text)
     assert not is_valid_host(text) or (host.isascii() and is_valid_host(host) and canonical_host(host) == host)
-
-
-class NameServer:
-    """Stands for a loop, with a clock of its own."""
-
-    now, asked, answer = 0.0, 0, None
-
-    def time(self) -> float:
-        return self.now
-
-    async def getaddrinfo(self, *_: object, **__: object) -> Any:
-        self.asked, self.now = self.asked + 1, self.now + lookups.SLOW_S
-        if isinstance(self.answer, BaseException):
-            raise self.answer
-        return self.answer
-
-
-@pytest.mark.asyncio
-@pytest.mark.parametrize("error", [socket.gaierror(-2, "unknown"), UnicodeError(), asyncio.CancelledError()])
-async def test_a_missing_host_is_named_once_and_seldom_looked_up(
-    error: BaseException, caplog: pytest.LogCaptureFixture
-) -> None:
-    server, host = NameServer(), f"{type(error).__name__}.invalid"
-    server.answer = error
-    for _ in range(3):
-        for _ in range(20):
-            with pytest.raises((socket.gaierror, asyncio.CancelledError)):
-                await lookups.resolve_host(server, host, 1)
-        server.now += lookups.FAILED_S
-    assert server.asked == 3 and caplog.text.count(f"the host {host} cannot be found") == 1
-    server.answer = [(socket.AF_INET, 0, 0, "", (HOST, 1))]
-    assert await lookups.resolve_host(server, host, 1) == [(socket.AF_INET, (HOST, 1))]

@@ -25,6 +25,7 @@ from logeion.cli.records.csv_table import CsvTable
 from logeion.cli.records.items import Form
 from logeion.cli.records.publishing import Publishing
 from logeion.cli.records.record_json import Item
+from logeion.client.admin.letter_sources import LetterSource
 from logeion.client.admin.redrive_harms import find_redrive_side_effects
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.transaction_sender import TransactionSender
@@ -203,7 +204,8 @@ def test_each_file_goes_in_once_in_any_list_and_a_receipt_is_no_reader(shell: Sh
 
     async def harms() -> list[str]:
         async with logeion.aio.connect(shell.bootstrap) as client:
-            return await find_redrive_side_effects(client.cluster, "queue", [shell.name])
+            source = LetterSource("queue", "dlq.queue", True, frozenset())
+            return await find_redrive_side_effects(client.cluster, source, [shell.name])
 
     assert asyncio.run(harms()) == []
 
@@ -253,7 +255,7 @@ def test_a_row_above_the_topics_limit_stops_the_file_unless_compression_makes_it
 def test_records_are_delivered_while_one_piece_is_still_being_read(shell: Shell, monkeypatch) -> None:
     run = Publishing.run
 
-    async def slowly(self, producer):
+    async def slowly(self, *given):
         def take(data):
             for _ in range(6000 if data else 0):
                 time.sleep(0.01)
@@ -264,7 +266,7 @@ def test_records_are_delivered_while_one_piece_is_still_being_read(shell: Shell,
             assert not data, "the producer has had no turn"
 
         self.items.parse_chunk = take
-        await run(self, producer)
+        await run(self, *given)
 
     monkeypatch.setattr(Publishing, "run", slowly)
     write_rows(1)
@@ -308,9 +310,9 @@ def test_a_refused_record_or_a_changed_file_aborts_the_transaction(shell: Shell,
     shell.fails(f"{ONCE} --transaction-timeout 100000", 1, "lower --transaction-timeout")
     run = Publishing.run
 
-    async def after_a_change(self, producer):
+    async def after_a_change(self, *given):
         write_rows(3)
-        await run(self, producer)
+        await run(self, *given)
 
     monkeypatch.setattr(Publishing, "run", after_a_change)
     shell.fails(ONCE, 1, "the input has changed")

@@ -80,7 +80,7 @@ def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path
 @pytest.mark.second_tier
 def test_a_new_cluster_gets_no_warning(tmp_path, capsys):
     with running_broker(tmp_path) as broker:
-        assert f"`logeion top --once -b {broker.bootstrap}`" in run("doctor", "-b", broker.bootstrap, capsys=capsys)[2]
+        assert "Consumers are not checked" not in run("doctor", "-b", broker.bootstrap, capsys=capsys)[2]
         found = [finding for finding in doctor.run_checks(None, broker.bootstrap, 60) if finding.where == "cluster"]
     assert "features" in [finding.check for finding in found] and not troubles(found)
 

@@ -14,8 +14,10 @@ import pytest
 from logeion import Client, ClientError, Topic, TopicPartition, aio, connect, errors
 from logeion.client.admin import group_lock
 from logeion.client.admin.admin import Admin
+from logeion.client.admin.letter_sources import LetterSource
 from logeion.client.admin.redrive import Redrive
 from logeion.client.admin.redrive_harms import warn_of_expired_position
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import Scan
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
@@ -209,7 +211,9 @@ def test_redrive_warns_of_letters_that_are_older_than_offsets_last(
     def find_warnings() -> list[str]:
         async def check() -> None:
             async with aio.connect(bootstrap) as own:
-                await warn_of_expired_position(own.cluster, name, warnings.append)
+                await warn_of_expired_position(
+                    own.cluster, LetterSource(name, letters, True, frozenset()), warnings.append
+                )
 
         warnings: list[str] = []
         asyncio.run(check())
@@ -220,10 +224,8 @@ def test_redrive_warns_of_letters_that_are_older_than_offsets_last(
     with monkeypatch.context() as patch:
         patch.setattr(Admin, "broker_configs", AsyncMock(side_effect=errors.ClusterAuthorizationFailedError))
         assert "older than 7 days" in find_warnings()[0]
-        patch.setattr(Admin, "queue_configs", AsyncMock(side_effect=errors.RequestTimedOutError))
+        patch.setattr(GroupOffsets, "fetch_offsets", AsyncMock(side_effect=errors.RequestTimedOutError))
         assert "age of the letters is unknown" in find_warnings()[0]
-        patch.setattr(Admin, "queue_configs", AsyncMock(return_value=[]))
-        assert not find_warnings(), "a broker without the setting has no letters"
     add_letter(401)
     sent = logeion(bootstrap, "queue", "redrive", name, "--force", "--yes")
     assert sent.returncode == 0 and sent.stderr.count("older than 400 days") == 1

@@ -161,7 +161,8 @@ def test_run_survives_jobs_that_raise_or_cannot_be_decoded(client, bootstrap, bl
         asyncio.run(main())
     assert sorted(done) == [1, 2]
     assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == {b"[0]", b"junk", b"[-1]"}
-    assert (caplog.text.count("ZeroDivisionError"), caplog.text.count("cannot be read")) == (5, 10)
+    assert sum("ZeroDivisionError" in message for message in caplog.messages) == 5
+    assert caplog.text.count("cannot be read") == 10
 
 
 def test_run_accepts_no_job_whose_handler_has_not_run(client: logeion.Client, bootstrap: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 
 import pytest
@@ -147,3 +148,19 @@ def test_two_members_never_hold_a_partition_together() -> None:
             held = [{tp.partition for tp in member.owned} for member in members]
             assert not held[0] & held[1], (seed, step, held)
         assert held[0] | held[1] == set(range(6)), (seed, held, target)
+
+
+def test_a_release_is_due_a_rebalance_timeout_after_its_request_until_it_is_reported() -> None:
+    member = joined(0, 1, 2)
+
+    def beat(sent_at: float, *target: int) -> float:
+        member.build_heartbeat_request()
+        member.on_heartbeat_response(answer(1, *target, silent=not target))
+        return member.release_due(sent_at)
+
+    assert [beat(1), beat(2, 0, 1), beat(3)] == [math.inf, 302, 302]
+    member.on_partitions_released(tps(2))
+    assert member.release_due(3) == 302
+    assert beat(4, 0) == 304
+    member.on_partitions_released(tps(1))
+    assert beat(5) == math.inf

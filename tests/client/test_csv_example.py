@@ -36,4 +36,34 @@ def test_an_order_is_known_by_its_number_wherever_it_stands():
         client.admin.create_topic("orders")
         exports = [[Order(number, "ada", "map", 1.0) for number in numbers] for numbers in ([1, 2], [3, 1, 2])]
         assert [export(client, orders) for orders in exports] == [2, 1]
-        assert EXAMPLE["published"](client) == {1, 2, 3}
+        assert EXAMPLE["published"](client).keys() == {1, 2, 3}
+
+
+@pytest.mark.second_tier
+def test_no_order_is_published_twice_on_a_bad_day(capsys, monkeypatch):
+    first, second = Order(1, "ada", "map", 1.0), Order(2, "ada", "map", 1.0)
+    with logeion.testing.broker() as broker, logeion.connect(broker.bootstrap) as client:
+        EXAMPLE["create_topics"](client)
+        assert {row.name: row.value for row in client.admin.topic_configs("orders")}["retention.ms"] == "-1"
+        published = EXAMPLE["published"]
+
+        def let_another_run_overtake(client):
+            known = published(client)
+            monkeypatch.setitem(export.__globals__, "published", published)
+            assert export(client, [first]) == 1
+            return known
+
+        monkeypatch.setitem(export.__globals__, "published", let_another_run_overtake)
+        with pytest.raises(logeion.TransactionFatalError):
+            export(client, [first])
+        assert export(client, [Order(1, "ada", "map", 9.0), second]) == 1
+        assert "the order 1 has changed" in capsys.readouterr().err
+        events = list(EXAMPLE["read"](client, "billing"))
+        assert [event.value for event in events] == [first, second]
+
+        client.admin.alter_topic("orders", set_values={"retention.ms": "604800000"})
+        EXAMPLE["create_topics"](client)
+        assert "--set retention.ms=-1" in capsys.readouterr().err
+        client.admin.delete_records("orders", events[0].partition, events[1].offset)
+        with pytest.raises(SystemExit, match="has lost records"):
+            export(client, [first, second])

@@ -177,6 +177,29 @@ ENDS = {
 }
 
 
+SLOW_CONSUMER = """
+import time
+producer = client.producer()
+def send_late(partitions):
+    time.sleep(background.EXIT_S)
+    producer.send(sys.argv[2], b"late")
+producer.send(sys.argv[2], b"first").result(60)
+records = client.consume(sys.argv[2], group=sys.argv[2], auto_offset_reset="earliest", on_revoked=send_late)
+next(iter(records))
+"""
+
+
+def test_a_client_that_closes_slowly_at_the_exit_takes_no_time_from_a_producer(
+    logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults
+) -> None:
+    faults.delay("Produce", 1.5)
+    command = [sys.executable, "-c", LEAVING + SLOW_CONSUMER, logeion_broker.bootstrap, topic := logeion_topic(1), "6"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+    assert (done.returncode, done.stderr) == (0, "")
+    with logeion.connect(logeion_broker.bootstrap) as client:
+        assert [record.value for record in client.consume(topic, until="end")] == [b"first", b"late"]
+
+
 @pytest.mark.parametrize("how", ENDS)
 def test_a_program_that_exits_does_not_wait_long_for_a_broker_and_says_what_is_lost(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults, how: str

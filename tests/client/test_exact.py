@@ -3,7 +3,7 @@
 import dataclasses
 import math
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
@@ -284,3 +284,68 @@ def test_each_key_and_value_of_a_dict_is_checked(codec: Any, kind: Any, item: An
                 entries["last"] = None
                 with pytest.raises(TypeError):
                     encode(entries)
+
+
+def holders(kind, codec="json"):
+    yield dataclasses.make_dataclass("Flight", [("field", kind)], frozen=True, slots=True)
+    yield msgspec.defstruct("Flight", [("field", kind)], frozen=True)
+    if codec != "avro":
+        yield NamedTuple("Flight", [("field", kind)])
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("codec", ["json", "msgpack", "avro"])
+def test_scalars_of_pandas_and_numpy_come_back_equal(codec):
+    import pandas as pd
+
+    noon = datetime(2013, 1, 1, 12, tzinfo=UTC)
+    for kind, given, plain in (
+        (float, np.float64(2.5), 2.5),
+        (float, np.float32(0.5), 0.5),
+        (int, np.int64(2**62 + 1), 2**62 + 1),
+        (bool, np.True_, True),
+        (str, np.str_("ada\0"), "ada\0"),
+        (list[bytes], [np.bytes_(b"\1\0")], [b"\1\0"]),
+        (datetime, pd.Timestamp(noon).tz_convert("America/New_York"), noon),
+        (list[int], [1, np.uint8(2)], [1, 2]),
+        (dict[str, float], {np.str_("a"): np.float64(1)}, {"a": 1.0}),
+    ):
+        assert back(kind, given, codec) == plain
+        for holder in holders(kind, codec):
+            sent = holder(given)
+            assert back(holder, sent, codec) == holder(plain) and sent.field is given
+
+
+@pytest.mark.second_tier
+def test_other_values_of_pandas_and_numpy_are_refused_by_their_field():
+    import pandas as pd
+
+    assert back(datetime, np.datetime64("2013-01-01T12", "ns")) == datetime(2013, 1, 1, 12)
+    assert back(timedelta, pd.Timedelta(days=-1, microseconds=1)) == timedelta(days=-1, microseconds=1)
+    assert back(Stats, Stats.model_construct(order_count=np.int64(3))).order_count == 3
+    for kind, given, advice in (
+        (int | None, pd.NA, "None"),
+        (datetime | None, pd.NaT, "None"),
+        (datetime, pd.Timestamp("2013-01-01T12:00:00.000000001"), "floor"),
+        (datetime, np.datetime64("2013-01-01T12:00:00.000000001"), "microseconds"),
+        (datetime, np.datetime64("NaT", "ns"), "None"),
+        (datetime, pd.Timestamp(np.datetime64("20000-01-01")), "Timestamp cannot"),
+        (timedelta, np.timedelta64(5), "timedelta64 cannot"),
+        (timedelta, np.timedelta64(1, "M"), "timedelta64 cannot"),
+        (list[float], np.zeros(2), "tolist"),
+        (float, np.float64("nan"), "NaN"),
+        (float, np.int64(2**53 + 1), "would come back"),
+        (int, object(), "declared type"),
+    ):
+        for holder in holders(kind):
+            with pytest.raises(TypeError, match=advice) as refused:
+                back(holder, holder(given))
+            assert "field" in str(refused.value) or "$[0]" in str(refused.value)
+
+
+def test_a_deep_value_that_is_refused_still_raises_a_type_error():
+    deep = []
+    for _ in range(600):
+        deep = [deep]
+    with pytest.raises(TypeError, match="the object cannot be encoded"):
+        back(list[Any], [object(), deep])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import re
 import socketserver
 import subprocess
@@ -13,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from docs.examples import query_crashes
+from logeion import streams
 from logeion.testing import Broker
 
 pytestmark = pytest.mark.second_tier
@@ -47,10 +50,33 @@ def test_a_csv_export_becomes_events_for_several_readers(tmp_path: Path) -> None
     assert len(re.findall(r"^shipping: ", said, re.MULTILINE)) == 200
 
 
-def test_a_query_that_was_submitted_and_never_finished_is_found() -> None:
-    said = run("query_crashes.py")
-    assert len(re.findall(r"^crashed db-\d+: 'select crash\(\)'", said, re.MULTILINE)) == 2
-    assert said.count("crashed ") == 2
+def test_each_victim_of_a_crash_is_found_also_on_a_server_that_never_returns() -> None:
+    assert re.findall(r"^victim on (db-\d): select (.*)", run("query_crashes.py"), re.MULTILINE) == [
+        ("db-1", "crash(1)"),
+        ("db-1", "slow(1)"),
+        ("db-1", "slow(2)"),
+        ("db-2", "crash(2)"),
+        ("db-2", "slow(4)"),
+    ]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_among_overlapping_queries_only_the_unfinished_ones_are_victims(seed: int) -> None:
+    example, dice = query_crashes, random.Random(seed)
+    driver, running = streams.Driver(example.detector, partitions=3), []
+    for number in range(200):
+        running.append(str(number))
+        # Some queries take longer than the limit, and all have the same text.
+        steps = [("submitted", running[-1])]
+        if dice.random() < 0.9:
+            steps.append(("finished", running.pop(dice.randrange(len(running)))))
+        for kind, query in steps:
+            driver.send(example.EVENTS, example.Event(kind, "db-1", "select 1"), key=query)
+        driver.advance(dice.randrange(500))
+        if number % 50 == 0:
+            driver.crash()
+    driver.advance(example.LONGEST_MS + 1)
+    assert running and driver.table(example.victims).keys() == set(running) and not driver.table(example.running)
 
 
 def test_votes_are_counted_exactly_through_a_crash() -> None:

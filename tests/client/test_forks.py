@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import multiprocessing
 import os
+import signal
 import subprocess
 import sys
 import time
 import uuid
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -259,6 +262,95 @@ def test_a_child_that_a_thread_forked_ends_when_the_thread_does(bootstrap: str, 
     command = [sys.executable, FORK_WARNING, "-c", BY_A_THREAD, bootstrap, topic]
     done = subprocess.run(command, capture_output=True, text=True, timeout=40)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+WORKERS = """
+import concurrent.futures, functools, multiprocessing, multiprocessing.util, os, sys, threading, logeion
+bootstrap, topic, method = sys.argv[1:]
+context = multiprocessing.get_context(method)
+# Only a flush sends the records. The host's name is looked up in a further thread.
+address = bootstrap.replace("127.0.0.1", "localhost")
+producer = functools.cache(lambda: logeion.Producer(bootstrap_servers=address, linger_ms=100_000))
+
+def send(number):
+    producer().send(topic, b"%d" % number)
+
+def send_and_flush(number):
+    send(number)
+    producer().flush()
+
+def send_in_a_finalizer(number):
+    producer()
+    multiprocessing.util.Finalize(None, send_and_flush, [number], exitpriority=10)
+
+def fork_from_a_thread(work):
+    def fork():
+        if child := os.fork():
+            codes.append(os.waitpid(child, 0)[1])
+        else:
+            work()
+    codes = []
+    (thread := threading.Thread(target=fork)).start()
+    thread.join()
+    assert codes == [0]
+
+def send_all():
+    for number in range(6):
+        send(number)
+
+def send_all_after_the_forking_thread():
+    producer()
+    threading.Timer(0.3, send_all).start()
+
+def run_process(*work):
+    (child := context.Process(target=work[0], args=work[1:])).start()
+    child.join()
+    assert child.exitcode == 0
+
+def map_in_renewed_children(task):
+    pool = context.Pool(2, maxtasksperchild=1)
+    pool.map(task, range(6), 1)
+    pool.close()
+    pool.join()
+"""
+ENDS = {
+    "a pool renews its children": "map_in_renewed_children(send)",
+    "a finalizer of the program sends": "map_in_renewed_children(send_in_a_finalizer)",
+    "an executor ends": (
+        "with concurrent.futures.ProcessPoolExecutor(2, context) as pool: list(pool.map(send, range(6)))"
+    ),
+    "a pool kills children that have flushed": "with context.Pool(2) as pool: pool.map(send_and_flush, range(6))",
+    "a thread of a worker forks": "run_process(fork_from_a_thread, send_all)",
+    "a thread outlives the one that forked": "fork_from_a_thread(send_all_after_the_forking_thread)",
+}
+
+
+def values_after(program: str, bootstrap: str, topic: str, method: str, folder: Path) -> list[int]:
+    (file := folder / "program.py").write_text(program)
+    command = [sys.executable, FORK_WARNING, str(file), bootstrap, topic, method]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, process_group=0) as process:
+        try:
+            assert (process.communicate(timeout=90)[1], process.returncode) == ("", 0)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    with logeion.connect(bootstrap) as client:
+        return sorted(int(record.value) for record in client.consume(topic, until="end"))
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_children_end_and_lose_no_record(bootstrap: str, topic: str, tmp_path: Path, end: str) -> None:
+    program = f"{WORKERS}\nlogeion.connect(bootstrap).close()\n{ENDS[end]}"
+    assert values_after(program, bootstrap, topic, "fork", tmp_path) == [*range(6)]
+
+
+@pytest.mark.parametrize("method", ["forkserver", "spawn"])
+def test_a_producer_that_a_child_makes_at_its_import_is_flushed(
+    bootstrap: str, topic: str, tmp_path: Path, method: str
+) -> None:
+    main = "context.set_forkserver_preload([]); run_process(send_all)"
+    program = f"{WORKERS}\nproducer()\nif __name__ == '__main__': {main}"
+    assert values_after(program, bootstrap, topic, method, tmp_path) == [*range(6)]
 
 
 CELERY = """

@@ -46,11 +46,8 @@ class Letters:
     def __init__(self):
         self.sent, self.acknowledges = [], asyncio.Event()
 
-    async def __aenter__(self):
-        return self
-
-    async def send(self, topic, value, key, headers):
-        self.sent.append(value)
+    async def write(self, topic, where, fetched, error):
+        self.sent.append(fetched.value)
         await self.acknowledges.wait()
 
     async def close(self): ...
@@ -59,7 +56,7 @@ class Letters:
 @pytest.fixture
 def letters(monkeypatch):
     made = Letters()
-    monkeypatch.setattr(subscriber, "Producer", lambda *_, **__: made)
+    monkeypatch.setattr(subscriber, "LetterWriter", lambda *_, **__: made)
     return made
 
 

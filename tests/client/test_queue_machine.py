@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from logeion.client.admin.letter_sources import LetterSource
 from logeion.client.admin.redrive import parse_dead_letter, record_to_resend
 from logeion.client.errors import ConnectionLostError
 from logeion.client.queues.locks import Lock, LockReader, QueuePartition
@@ -317,14 +318,15 @@ def test_each_acquired_offset_gets_one_lock(stored: set[int], acquired: set[int]
 def test_a_dead_letter_is_completed_only_by_its_own_original() -> None:
     notes = {"group": b"mail", "topic": b"jobs", "partition": b"2", "offset": b"7"}
     headers: list[tuple[str, bytes | None]] = [(f"__dlq.errors.{name}", value) for name, value in notes.items()]
-    letter = parse_dead_letter(Record(value=b"job", headers=headers), "mail")
+    mail = LetterSource("mail", "dlq.mail", True, frozenset())
+    letter = parse_dead_letter(Record(value=b"job", headers=headers), mail)
     assert letter is not None and (letter.place, letter.offset) == (("jobs", 2), 7)
     original = Record(7, value=b"job", headers=[("own", b"1")])
     assert record_to_resend(letter, original) is original and record_to_resend(
         letter, Record(7, value=b"other")
     ) == Record(value=b"job")
-    assert parse_dead_letter(Record(headers=headers), "other") is None
-    assert parse_dead_letter(Record(headers=[*headers, ("__dlq.errors.offset", b"x")]), "mail") is None
+    assert parse_dead_letter(Record(headers=headers), mail._replace(name="other")) is None
+    assert parse_dead_letter(Record(headers=[*headers, ("__dlq.errors.offset", b"x")]), mail) is None
 
 
 @pytest.mark.parametrize("attempt", [1, 2])

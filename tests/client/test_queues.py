@@ -176,6 +176,20 @@ def test_an_exception_releases_and_a_rejected_job_becomes_a_dead_letter(client: 
     wait_until_finished(client, name)
 
 
+def test_a_handler_of_run_rejects_its_job_with_an_error(client: logeion.Client, caplog) -> None:
+    name, attempts = jobs(client, [b"bad"]), []
+    letters = keep_dead_letters(client, name, copies=True)
+
+    def reject(job):
+        attempts.append(job.delivery_count)
+        raise logeion.RejectError("no such image")
+
+    with client.queue(name, group=name, until="end") as queue:
+        queue.run(reject)
+    assert records(client, letters, 1)[0].value == b"bad"
+    assert attempts == [1] and "has failed: logeion.client.errors.RejectError: no such image" in caplog.text
+
+
 def test_a_slow_job_keeps_its_lock_and_holds_back_no_other_job(client: logeion.Client) -> None:
     name = jobs(client, [b"%d" % number for number in range(10)], {LOCK: "8000"})
     with client.queue(name, group=name) as slow, client.queue(name, group=name) as quick:

@@ -8,6 +8,7 @@ import contextvars
 import functools
 import logging
 import os
+import random
 from collections import defaultdict
 from typing import Any
 from unittest import mock
@@ -16,7 +17,7 @@ import anyio
 import pytest
 
 from logeion.client import clock, instance, telemetry
-from logeion.client.aio import subscriber
+from logeion.client.aio import handler_tasks, subscriber
 from logeion.client.aio.subscriber import Subscriber, transaction_source_for
 from logeion.client.consumer.mailboxes import WINDOW_RECORDS
 from logeion.client.errors import ArgumentError, DeadlineError
@@ -181,16 +182,15 @@ async def test_no_commit_passes_a_running_record_or_one_that_has_not_begun():
 @on_a_fake_clock
 async def test_gaps_and_bad_records_are_committed_with_the_records_before_them(policy):
     broker, work, letters = Broker(), Work({(0, 0): (held := asyncio.Event())}), mock.AsyncMock()
-    letters.__aenter__.return_value = letters
     for value in (b"1", b"bad", b"2", b"bad"):
         broker.add("-" * 3, value=value, step=10)
-    with mock.patch.object(subscriber, "Producer", lambda *_, **__: letters):
+    with mock.patch.object(subscriber, "LetterWriter", lambda *_, **__: letters):
         async with running(broker.consume(Topic("a", value=int, on_decode_error=policy)), work):
             await pass_time(20)
             assert len(work.ended[0]) == 5 and not broker.committed
             held.set()
             await until(lambda: broker.committed == {A: broker.end(A)})
-    assert letters.send.await_count == (0 if policy == "skip" else 6)
+    assert letters.write.await_count == (0 if policy == "skip" else 6)
 
 
 @on_a_fake_clock
@@ -255,14 +255,14 @@ async def test_stop_fills_the_holes_and_commits_and_the_next_run_goes_on():
 
 
 @on_a_fake_clock
-async def test_stop_fills_holes_for_five_seconds_and_a_loop_then_begins_at_the_oldest_unfinished_record():
+async def test_stop_fills_holes_for_twelve_seconds_and_a_loop_then_begins_at_the_oldest_unfinished_record():
     broker, work = Broker(), Work(default_s=2.0)
     broker.add("a" * 10 + "b")
     async with broker.consume(until="end") as records:
         clock.call_later(0.5, records.stop)
         await records.run(work, concurrency=10)
-        assert (sorted(work.ended[0]), broker.committed) == ([0, 1, 2, 10], {A: 3})
-        assert [record.offset async for record in records] == list(range(3, 11))
+        assert (sorted(work.ended[0]), broker.committed) == ([*range(7), 10], {A: 7})
+        assert [record.offset async for record in records] == list(range(7, 11))
 
 
 @on_a_fake_clock
@@ -643,3 +643,112 @@ async def test_bad_arguments_are_refused_and_a_handler_that_yields_finishes_noth
             with pytest.raises(kind, match=text):
                 await records.run(handler, concurrency=concurrency)
     assert not broker.committed and not [line for line in caplog.records if line.levelno >= logging.WARNING]
+
+
+@pytest.mark.parametrize("error", [UnknownMemberIdError, GroupAuthorizationFailedError])
+@on_a_fake_clock
+async def test_a_member_that_has_lost_its_partitions_fills_no_holes(error):
+    broker, work = Broker(), Work({(0, 0): (held := asyncio.Event())})
+    broker.add("aaab")
+    async with broker.consume() as records:
+        task = asyncio.create_task(records.run(work, concurrency=10))
+        await until(lambda: work.ended[0] == [3])
+        broker.codes[HEARTBEAT] = [error.code]
+        await until(lambda: not broker.codes[HEARTBEAT])
+        await pass_time(0.1)
+        broker.before = lambda api_key, _: pass_time(3 if api_key == JOIN_GROUP else 0)
+        held.set()
+        await pass_time(1)
+        assert work.begun[0] == [0, 3]
+    await asyncio.gather(task, return_exceptions=True)
+
+
+def uneven_keys(count):
+    return random.Random(1).choices([str(n) for n in range(300)], [1 / n**1.3 for n in range(1, 301)], k=count)
+
+
+@pytest.mark.parametrize(("call_s", "calls"), [(0.01, 100), (0.05, 100), (0.5, 100), (2.0, 100), (0.2, 3)])
+@on_a_fake_clock
+async def test_a_stop_in_a_backlog_with_uneven_keys_repeats_nothing_and_the_busiest_key_never_waits(call_s, calls):
+    broker, work, keys = Broker(), Work(default_s=call_s), uneven_keys(3000)
+    broker.add(keys)
+    async with running(records := broker.consume(), work, 32) as task:
+        await until(lambda: work.begun[0])
+        await pass_time(calls * call_s)
+        assert sum(keys[offset] == "0" for offset in work.ended[0]) >= calls - 2
+        records.stop()
+        await task
+    assert sorted(work.ended[0]) == list(range(broker.committed[A]))
+
+
+@on_a_fake_clock
+async def test_long_series_of_one_key_after_another_still_run_at_once():
+    broker, work = Broker(), Work(default_s=1.0)
+    broker.add([str(number // 20) for number in range(1000)])
+    async with running(broker.consume(), work, 10):
+        await until(lambda: len(work.ended[0]) == 1000, 115)
+
+
+@on_a_fake_clock
+async def test_a_stop_in_series_of_ten_seconds_repeats_nothing():
+    broker, work = Broker(), Work(default_s=0.2)
+    broker.add([str(number // 50) for number in range(2500)])
+    async with broker.consume() as records:
+        run = asyncio.create_task(records.run(work, concurrency=32))
+        await pass_time(1)
+        records.stop()
+        await run
+    assert 1000 < len(work.ended[0]) == broker.committed[A] < 2500
+
+
+@on_a_fake_clock
+async def test_close_repeats_nothing_behind_a_busy_key_whose_calls_vary():
+    chance = random.Random(0)
+    broker, work = Broker(), Work({(0, offset): chance.uniform(0.1, 0.3) for offset in range(1500)})
+    broker.add(["busy" if chance.random() < 0.3 else str(chance.randrange(500)) for _ in range(1500)])
+    async with broker.consume() as records:
+        run = asyncio.create_task(records.run(work, concurrency=32))
+        await pass_time(9)
+        await records.close()
+        await run
+    assert 100 < len(work.ended[0]) == broker.committed[A] < 1500
+
+
+@on_a_fake_clock
+async def test_the_lag_includes_the_records_in_mailboxes():
+    broker, work = Broker(), Work({(0, 10): LONG_S})
+    broker.add("a" * 500 + "b")
+    async with running(records := broker.consume(), work):
+        await pass_time(10)
+        assert records._lag_samples()["g", "a", "0"] == 490
+
+
+@on_a_fake_clock
+async def test_a_plain_function_that_blocks_the_loop_gets_a_warning_and_holds_up_no_commit(caplog):
+    broker, calls, blocked_s, begun = Broker(), [], 0.0, asyncio.Event()
+
+    def block(record):
+        nonlocal blocked_s
+        blocked_s += 0.3
+        calls.append(record.offset)
+        if len(calls) == 5:
+            begun.set()
+
+    broker.add("-" * 1000)
+    loop_time = clock.now
+    with mock.patch.object(handler_tasks, "clock", mock.Mock(now=lambda: loop_time() + blocked_s)):
+        async with running(records := broker.consume(), block, 200):
+            await begun.wait()
+            await records.commit()
+            assert 0 < broker.committed[A] <= len(calls) < 100
+    assert caplog.text.count("has blocked the event loop for 300 ms") == 1
+
+
+@on_a_fake_clock
+async def test_the_errors_that_follow_the_first_are_logged_briefly(caplog):
+    broker = Broker()
+    broker.add("-" * 200)
+    async with broker.consume() as records:
+        with pytest.raises(OSError):
+            await records.run(Work({(0, offset): OSError() for offset in range(200)}), concurrency=100)
+    assert caplog.text.count("Traceback") == 1 and "98 more errors" in caplog.text

@@ -305,7 +305,7 @@ def test_only_records_replace_a_chosen_offset_and_markers_do_not(kafka_bootstrap
             await producer.send(name, b"aborted", partition=1)
             await producer.abort_transaction()
             reading = asyncio.create_task(consumer.batch(1))
-            while 2 not in consumer.member.uncommitted_offsets().values():
+            while 2 not in consumer.member.commits.uncommitted_offsets().values():
                 await asyncio.wait([reading], timeout=0.01)
             reading.cancel()
             async with producer.transaction(consumer):

@@ -161,7 +161,8 @@ def restart(cluster: Secured) -> None:
     assert "node 2 has not restarted" in cluster.run("cluster restart 2 -y --wait 4s", 4)
     until(lambda: "mistyped" in cluster.tail(2), 30, "the cause in the log")
     cluster.edit(2, "/mistyped", "/users")
-    cluster.run("cluster upgrade 2 -y --finalise")
+    upgraded = CliRunner().invoke(cli, f"cluster upgrade 2 -y {cluster.profile('admin')} -b {cluster.bootstrap}")
+    assert upgraded.exit_code == 0 and "finalise" not in upgraded.output, "a new cluster has nothing to finalise"
     cluster.expect("rack", {1: "a", 2: "e", 3: "c"})
 
 

@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors.runtime.faults import node_faults
 from tests.harness.broker import running_broker
 from tests.harness.command import run_logeion
+from tests.harness.polling import until
+from tests.harness.served import served
 
 pytestmark = pytest.mark.second_tier
 
@@ -93,6 +96,16 @@ def test_a_node_of_one_machine_may_be_opened_on_purpose(tmp_path: Path) -> None:
         port = broker.bootstrap.rpartition(":")[2]
         with socket.create_connection(("127.0.0.1", int(port)), 5):
             pass
+
+
+def test_a_restart_into_settings_that_would_not_start_is_refused(tmp_path: Path) -> None:
+    with served(tmp_path, ["a"]) as cluster:
+        cluster.edit(1, "[http]", "[htpt]")
+        command = node_faults.connect_to_launcher(cluster.folder_of(1) / "run")
+        node_faults.send_outage_request(command, node_faults.Stop(restart=True))
+        until(lambda: "the restart is refused" in cluster.tail(1) or "an operator restarts" in cluster.tail(1), 60)
+        assert "the restart is refused" in cluster.tail(1) and "htpt" in cluster.tail(1)
+        cluster.wait_healthy()
 
 
 def test_a_file_is_needed() -> None:

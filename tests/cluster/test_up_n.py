@@ -297,8 +297,10 @@ def test_what_does_not_fit_is_refused_with_its_cause(several: Several, tmp_path:
 def test_fresh_erases_what_several_nodes_left(several: Several) -> None:
     several.start()
     assert several.stop() == 0
-    (several.data / "node-1" / "witness").touch()
+    (several.data / "node-1" / "witness-0").mkdir()
+    (several.data / "node-1" / "witness-0" / "partition.metadata").touch()
+    (several.data / "node-1" / "notes.txt").touch()
     several.flags += ("--fresh",)
     several.start()
-    assert not (several.data / "node-1" / "witness").exists()
+    assert not list(several.data.glob("node-1/witness*")) and (several.data / "node-1" / "notes.txt").exists()
     assert several.stop() == 0

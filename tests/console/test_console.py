@@ -17,6 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import logeion
 from logeion.cli.generate import grafana, prometheus
+from logeion.findings.kinds import KINDS
 from logeion.testing.clusters import Cluster
 from tests.console import dashboards
 from tests.console.pages import MARKUP, click, fill, open_token_link, row, slow_move, submit, watched
@@ -391,6 +392,8 @@ def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: 
     in_rules = re.findall(r"\b(?:kafka|logeion|process)_\w+", prometheus.render_alert_rules())
     # These nodes have no certificate. tests/console/test_security_metrics.py has a node with some.
     in_rules = [name for name in in_rules if "certificate" not in name]
+    # tests/findings/ has the mutes.
+    in_rules = [name for name in in_rules if "muted" not in name]
     # These need a consumer, or its failure. tests/progress/test_incidents.py has them.
     in_rules = [name for name in in_rules if not name.startswith(("logeion_consumergroup_", "logeion_queue_"))]
     with with_source(tmp_path, nodes) as pair, dashboards.scraping(nodes, tmp_path) as evaluate:
@@ -427,7 +430,7 @@ def test_the_header_is_not_healthy_while_the_findings_are_unknown(page: Page) ->
 
 
 def test_the_overview_names_the_findings_that_it_has_no_room_to_explain(page: Page) -> None:
-    common = {"reader": "group", "detail": "A cause.", "next": ""}
+    common = {"subject": "group", "detail": "A cause.", "next": ""}
     rows = [{**common, "name": f"g{n}", "title": f"T{n}", "level": "error" if n < 10 else "warning"} for n in range(12)]
     answer = {"rows": rows, "total": 12, "complete": True}
     page.route("**/api/attention*", lambda route: route.fulfill(json=answer))
@@ -445,13 +448,23 @@ def test_the_overview_names_the_findings_that_it_has_no_room_to_explain(page: Pa
 
 def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:
     nodes.topic(3)
-    # Other tests leave readers behind, which become findings after a while.
-    page.route("**/api/attention*", lambda route: route.fulfill(json={"rows": [], "total": 0, "complete": True}))
+
+    def keep_problems_of_nodes(route: Route) -> None:
+        """Other tests leave readers behind, and a busy machine has a slow disk."""
+        try:
+            answer = httpx.get(f"{address(nodes)}/api/attention?subject=node", timeout=60).json()
+        except httpx.TransportError:
+            route.abort()
+            return
+        rows = [row for row in answer["rows"] if KINDS[row["kind"]].state]
+        route.fulfill(json={"rows": rows, "total": len(rows), "complete": True})
+
+    page.route("**/api/attention*", keep_problems_of_nodes)
     page.goto("/")
     expect(page.locator("#health")).to_have_text("Healthy")
     since_ms = int(time.time() * 1000)
     nodes.kill(3)
-    expect(page.locator("main")).to_contain_text("Node 3 is fenced.")
+    expect(page.locator("main")).to_contain_text("Node 3 is fenced")
     click(page, "orders-0")
     expect(row(page, "Partition 0").get_by_title("node 3 is not in sync")).to_be_visible()
     # A follower that makes way for a leader has not failed.

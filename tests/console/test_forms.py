@@ -235,6 +235,11 @@ ACTS = {
         Shop.topic, "records?topic=NAME", "Publish", {"Key": HOSTILE, "Partition": "1", "No value (a tombstone)": True},
         Shop.added, [(1, HOSTILE.encode(), None, [])],
     ),
+    "crc32": Act(
+        Shop.topic, TOPIC, "Publish",
+        {"Key": "ada", "Place the key as confluent-kafka and kcat do (crc32)": True, "No value (a tombstone)": True},
+        Shop.added, [(0, b"ada", None, [])],
+    ),
     "resend": Act(
         Shop.topic, "record?topic=NAME&partition=0&offset=1", "Send again", {},
         Shop.added, [(0, b"\xfe1", b'{"n": 1}', HEADERS)],
@@ -368,6 +373,29 @@ def test_only_a_reader_of_the_letters_sees_their_reasons_and_a_harmful_redrive_n
     expect(editor.locator("#page")).to_contain_text("__dlq.errors.exception: ValueError")
 
 
+@pytest.mark.parametrize("letters", ["dlq.shop-sums", "shop-set-aside"])
+def test_the_letters_of_a_group_are_listed_and_redriven(shop: Shop, editor: Page, letters: str) -> None:
+    name = "shop-sums" if letters.startswith("dlq.") else "shop-counts"
+    shop.broker.topic(name=name)
+    shop.broker.produce(name, b"12,00")
+    numbers = logeion.Topic(name, value=int, on_decode_error=f"dead-letter:{letters}")
+    with logeion.connect(**shop.broker.admin) as client, client.consume(numbers, group=name, until="end") as records:
+        assert not list(records)
+    visit(editor, f"group?name={name}")
+    click(editor, "Dead letters")
+    if not letters.startswith("dlq."):
+        expect(editor.locator("#trouble")).to_contain_text(f"no dead letters in dlq.{name}")
+        editor.get_by_label("The letters' topic").fill(letters)
+        editor.keyboard.press("Enter")
+    expect(row(editor, name)).to_contain_text("the value cannot be decoded")
+    click(editor, "Redrive")
+    expect(editor.locator(".preview td")).to_have_text([name, "1"])
+    expect(editor.locator("dialog")).to_contain_text(f"logeion group redrive {name}")
+    submit(editor)
+    expect(editor.locator("#done")).to_have_text("Sent 1 record.")
+    expect(row(editor, name)).to_contain_text("redriven")
+
+
 def test_the_forms_show_the_nodes_warnings(shop: Shop, editor: Page) -> None:
     visit(editor, "access?list=acls")
     click(editor, "Add ACL")
@@ -464,7 +492,9 @@ def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_pat
         return [json.loads(line) for line in (tmp_path / "saved").read_text().splitlines()], command
 
     lines, command = downloaded("records?topic=shop-orders&field=n&equals=2", {})
-    assert [line["offset"] for line in lines] == [2] and "No command" in command
+    assert [line["offset"] for line in lines] == [2]
+    shop.run(command, tmp_path)
+    assert lines == [json.loads((tmp_path / "shop-orders.jsonl").read_text())]
     bounds = {"Range": "By offset", "Partition": "0", "From offset": "1", "Before offset": "2"}
     lines, command = downloaded("records?topic=shop-orders", bounds)
     shop.run(command, tmp_path)
@@ -499,6 +529,24 @@ def test_a_field_finds_a_record_whose_row_opens_it_and_whose_link_shows_it(shop:
     viewer.goto("about:blank")
     viewer.goto(link)
     assert viewer.locator("main pre").text_content() == indented
+
+
+def test_the_search_takes_a_key_an_end_and_only_committed_records(shop: Shop, viewer: Page) -> None:
+    shop.topic("shop-keys")
+    with logeion.connect(**shop.broker.admin) as client, client.producer(transactional_id="shop-keys") as producer:
+        with pytest.raises(ZeroDivisionError), producer.transaction():
+            producer.send("shop-keys", b"x", b"\xfe1", partition=0).result()
+            raise ZeroDivisionError
+    visit(viewer, "records?topic=shop-keys")
+    viewer.get_by_label("Key", exact=True).fill("fe 31")
+    click(viewer, "Search")
+    expect(viewer.locator("td.value")).to_contain_text(["aborted", '{"n": 1}'])
+    viewer.get_by_label("Transactions").select_option(label="Committed")
+    click(viewer, "Search")
+    expect(viewer.locator("td.value")).to_have_text(['{"n": 1}'])
+    viewer.get_by_label("Until").fill("2020-01-01T00:00")
+    click(viewer, "Search")
+    expect(viewer.locator("td.value")).to_have_count(0)
 
 
 def test_settings_show_their_source_and_nodes_their_disks(shop: Shop, viewer: Page) -> None:

@@ -45,7 +45,7 @@ def test_metrics_top_and_console_show_the_lag_and_the_cause_of_a_stop(pair):
 
     with chromium() as browser, watched(browser, address(pair.target)) as page:
         page.goto("/")
-        expect(page.locator("#page")).to_contain_text("The copy of 1 partition has stopped")
+        expect(page.locator("#page")).to_contain_text("Mirror shown has stopped")
         page.locator("nav").get_by_text("Mirrors").click()
         row(page, "1 stopped").get_by_text("shown").click()
         expect(row(page, "shown-0")).to_contain_text("The source deleted offsets 1 to 2")

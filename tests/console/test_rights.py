@@ -110,9 +110,8 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
         assert http.post("/api/topic/create", json={"name": "secret-act"}).status_code == 200
 
         def settled() -> bool:
-            counts = [
-                http.get(f"/api/{what}").json()["total"] for what in ("groups", "queues", "subjects", "attention")
-            ]
+            lists = ("groups", "queues", "subjects", "attention?subject=group")
+            counts = [http.get(f"/api/{what}").json()["total"] for what in lists]
             return counts == [3, 2, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
 
         until(settled, WITHIN_S, "all figures")
@@ -262,7 +261,7 @@ READS = {
     ),
     "/api/attention": Read(
         "",
-        lambda answer: column(answer, "name"),
+        lambda answer: {row["name"] for row in answer["rows"] if row["kind"] == "deleted_unread"},
         lambda port, _: {
             name for name, topics in topics_by(port.admin.group_offsets, GROUPS).items() if TRIMMED in topics
         },
@@ -525,6 +524,8 @@ PUBLIC = {
     "POST /api/login",
     "POST /api/logout",
 }
+# tests/findings/test_mutes.py has the permissions of these.
+MUTES = {"GET /api/mutes", "POST /api/mute/add", "POST /api/mute/remove"}
 # The Kafka port has nothing like these.
 FOR_TOKENS = {
     *(f"GET /api/{name}" for name in ("actors", "cluster", "tree", "actor", "actor/log", "actor/trace", "chaos")),
@@ -543,7 +544,7 @@ def visitors(users: Users) -> Iterator[list[tuple[httpx.Client, Port]]]:
 
 
 def test_every_route_has_a_row(users: Users) -> None:
-    rows = PUBLIC | FOR_TOKENS | {f"GET {path}" for path in READS} | {f"POST {path}" for path in ACTS}
+    rows = PUBLIC | MUTES | FOR_TOKENS | {f"GET {path}" for path in READS} | {f"POST {path}" for path in ACTS}
     assert all_routes(users.http()) == rows
 
 

@@ -25,7 +25,9 @@ def pages(data: bytes, wanted: Search) -> list[Found]:
     found = []
     with tempfile.TemporaryDirectory() as folder, closing(LogView(folder)) as view:
         Path(folder, f"{0:020}.log").write_bytes(data)
-        batch_at = partial(view.locate_batches, max_bytes=0, end_segment=0, end_position=len(data))
+        batch_at = partial(
+            view.locate_batches, max_bytes=0, end_offset=wanted.high, end_segment=0, end_position=len(data)
+        )
         while wanted.low < wanted.high:
             found.append(search_records(batch_at, lambda batch, header: "", wanted))
             assert found[-1].high - found[-1].low < wanted.high - wanted.low

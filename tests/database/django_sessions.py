@@ -79,6 +79,17 @@ def fate_of_session(client, fail):
     return "kept" if connection.connection is session else "closed"
 
 
+def fate_of_pooled_session(client):
+    """Django gives each session back. One that the pool must not hand out again is closed first."""
+    connection.settings_dict["OPTIONS"] = {"pool": {"min_size": 1}}
+    sessions = []
+    fate_of_session(client, lambda: (run("SELECT 1"), sessions.append(connection.connection), run(WRITE)))
+    fate = "closed" if sessions[0].closed else "kept"
+    connection.close_pool()
+    connection.settings_dict["OPTIONS"] = {}
+    return fate
+
+
 async def work_with_asyncio(bootstrap, topic):
     async with logeion.aio.connect(bootstrap) as client:
         await client.queue(topic, group=topic, until="end").run(lambda job: asyncio.sleep(0))
@@ -102,6 +113,9 @@ def main(database, bootstrap):
             fates["typo on a read-only server"] = fate_of_session(client, lambda: run("SELEKT 1"))
             in_atomic = fate_of_session(client, lambda: write_to_read_only_server(transaction.atomic))
             fates["read-only server in atomic"] = in_atomic
+        if connection.vendor == "postgresql":
+            with read_only_server():
+                fates["read-only server with a pool"] = fate_of_pooled_session(client)
         # A queue of asyncio in the very thread in which Django runs the queries of coroutines.
         asyncio.run(sync_to_async(asyncio.run)(work_with_asyncio(bootstrap, jobs(client, [b"job"]))))
     gc.collect()  # a task logs an error that nobody has looked at when it is freed

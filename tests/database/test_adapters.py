@@ -91,6 +91,7 @@ def test_a_django_worker_keeps_its_session_unless_the_server_is_read_only(db, ki
     command = [sys.executable, "-m", "tests.database.django_sessions", json.dumps(django_settings(db, kind))]
     done = subprocess.run([*command, logeion_broker.bootstrap], cwd=ROOT, capture_output=True, text=True, timeout=200)
     assert done.returncode == 0, done.stderr
+    pooled = {"read-only server with a pool": "closed"} if kind == "postgresql" else {}
     assert json.loads(done.stdout) == {
         "timeout": "kept",
         "typo": "kept",
@@ -100,8 +101,19 @@ def test_a_django_worker_keeps_its_session_unless_the_server_is_read_only(db, ki
         "read-only server": "closed",
         "read-only server without cause": "closed",
         "read-only server in atomic": "closed",
+        **pooled,
     }
-    assert done.stderr.count("because its server is read-only") == 3 and "deadlock" not in done.stderr
+    assert done.stderr.count("because its server is read-only") == 3 + len(pooled)
+    assert "deadlock" not in done.stderr
+
+
+@on("postgresql")
+def test_djangos_pool_health_checks_and_caches_work_for_each_kind_of_handler(db, kind, logeion_broker):
+    command = [sys.executable, "-m", "tests.database.django_settings", json.dumps(django_settings(db, kind))]
+    done = subprocess.run([*command, logeion_broker.bootstrap], cwd=ROOT, capture_output=True, text=True, timeout=200)
+    assert done.returncode == 0 and "has failed" not in done.stderr and "tries again" not in done.stderr, done.stderr
+    ways = ["threads", "tasks", "queue of asyncio", "queue", "run_consumer"]
+    assert json.loads(done.stdout) == {way: [True] * 3 for way in ways}
 
 
 def django_settings(db, kind, **more):

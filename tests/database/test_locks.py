@@ -71,7 +71,8 @@ def test_another_key_and_an_unordered_event_do_not_wait(db, kind):
     assert db.ask("SELECT event_key FROM logeion_outbox ORDER BY id") == [(other_key,), (key,)]
 
 
-@on_servers
+@pytest.mark.second_tier
+@on("postgresql")
 def test_the_relay_deletes_unused_locks_and_leaves_those_in_use(db, topic, logeion_client, monkeypatch, caplog):
     monkeypatch.setattr(locks, "KEPT", 5)
     monkeypatch.setattr(locks, "SWEEP_ROWS", 20)
@@ -86,11 +87,11 @@ def test_the_relay_deletes_unused_locks_and_leaves_those_in_use(db, topic, logei
 
 
 @on_servers
-def test_different_keys_do_not_wait_after_the_relay_has_deleted_their_locks(db, topic, logeion_client, monkeypatch):
+def test_different_keys_do_not_wait_after_the_relay_has_published_their_events(db, topic, logeion_client, monkeypatch):
     monkeypatch.setattr(locks, "KEPT", 5)
     save(db, topic, *(f"{number}:x" for number in range(40)))
     run_relay(logeion_client, db, until="end")
-    assert db.count(locks.TABLE) <= 5
+    assert db.count(locks.TABLE) <= 5 if db.server.kind == "postgresql" else db.count(locks.TABLE) == 40
     savers = [impatient(db, db.server.kind) for _ in range(2)]
     for number in range(80):
         save_event(savers[number % 2], topic, b"", b"%d" % number)
@@ -100,6 +101,19 @@ def test_different_keys_do_not_wait_after_the_relay_has_deleted_their_locks(db, 
 
 
 @on_servers
+def test_a_rollback_fails_none_of_the_waiters_for_a_key_that_was_used_before(db, topic, logeion_client, monkeypatch):
+    monkeypatch.setattr(locks, "KEPT", 5)
+    save(db, topic, *(f"{number}:x" for number in range(40)))
+    run_relay(logeion_client, db, until="end")
+    save_event(first := db.open(), topic, b"", b"7")
+    with waiting(db, LOCKING, save, db, topic, "7:second"), waiting(db, LOCKING, save, db, topic, "7:third"):
+        until(lambda: len(db.server.sessions(LOCKING)) == 2, 60)
+        first.rollback()
+    assert db.count("logeion_outbox") == 2
+
+
+@pytest.mark.second_tier
+@on("postgresql")
 def test_a_relay_that_cannot_delete_locks_still_publishes(db, topic, logeion_client, caplog):
     save(db, topic, "a:1")
     db.ask(f"DROP TABLE {locks.TABLE}")
@@ -158,9 +172,7 @@ def test_a_role_without_plpgsql_saves_and_locks_under_repeatable_read(db):
 
 @pytest.mark.release
 @on("postgresql", "mariadb", "mysql")
-def test_writers_of_different_keys_never_fail_while_the_relay_deletes_their_locks(
-    db, background, topic, monkeypatch, caplog
-):
+def test_writers_of_different_keys_never_fail_beside_the_relay(db, background, topic, monkeypatch, caplog):
     def write(writer):
         with contextlib.closing(db()) as connection:
             for number in range(450):
@@ -169,13 +181,11 @@ def test_writers_of_different_keys_never_fail_while_the_relay_deletes_their_lock
                     (connection.commit if number % 5 else connection.rollback)()
 
     monkeypatch.setattr(locks, "KEPT", 5)
-    if db.server.kind != "postgresql":
-        # This keeps InnoDB from purging deleted rows, which can cause a deadlock: see docs/design/databases.md#locks.
-        run(db.open(), "START TRANSACTION WITH CONSISTENT SNAPSHOT")
     background(run_relay, db)
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(write, range(8)))
-    until(lambda: db.count("logeion_outbox") == 0 and db.count(locks.TABLE) <= 5, 60)
+    kept = 5 if db.server.kind == "postgresql" else 8 * 20
+    until(lambda: db.count("logeion_outbox") == 0 and db.count(locks.TABLE) <= kept, 60)
     assert "tries again" not in caplog.text
 
 

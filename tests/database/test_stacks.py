@@ -193,9 +193,7 @@ def test_the_handler_has_the_engines_isolation_level(engine_with, send, topic, l
 
 @pytest.mark.second_tier
 @on("mariadb", pytest.param("mysql", marks=pytest.mark.release))
-def test_the_relay_reads_no_uncommitted_event_and_needs_no_unsafe_update(
-    db, topic, logeion_broker, logeion_client, monkeypatch
-):
+def test_the_relay_reads_no_uncommitted_event_and_needs_no_unsafe_update(db, topic, logeion_broker, logeion_client):
     def careless():
         run(connection := connect(db.url), "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
         run(connection, "SET sql_safe_updates = 1, innodb_lock_wait_timeout = 1")
@@ -203,9 +201,8 @@ def test_the_relay_reads_no_uncommitted_event_and_needs_no_unsafe_update(
 
     save_event(db.open(), topic, b"open")
     save(db, topic, "a:1")
-    monkeypatch.setattr("logeion.client.database.locks.KEPT", 0)
     run_relay(logeion_client, careless, until="end")
-    assert (published(logeion_broker, topic), db.count("logeion_outbox_locks")) == (["a:1"], 0)
+    assert (published(logeion_broker, topic), db.count("logeion_outbox")) == (["a:1"], 0)
 
 
 def test_the_relay_reads_no_uncommitted_event_from_a_shared_cache(db, background, topic, logeion_broker, caplog):

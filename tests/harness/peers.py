@@ -201,6 +201,8 @@ ENVIRONMENTS = {
     "faststream": "faststream[kafka]==0.7.8",
     "quixstreams": "quixstreams==3.28.1",
     "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
+    "ddtrace": "ddtrace==4.16.1 opentelemetry-api==1.45.1",
+    "datadog-checks": "datadog-checks-base[deps]==38.5.0",
 }
 
 
@@ -223,7 +225,7 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "node": fetch_node,
     "tansu": fetch_tansu,
     "minio": fetch_minio,
-    **{name: partial(fetch_environment, name) for name in ("faststream", "quixstreams")},
+    **{name: partial(fetch_environment, name) for name in ("faststream", "quixstreams", "ddtrace", "datadog-checks")},
 }
 # Fetched only by name: for `make exactly-once`, `make tiering-peer`, `make long-tests` and the trials of queues.
 FRAMEWORKS: dict[str, Callable[[], None]] = {

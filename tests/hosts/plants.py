@@ -73,8 +73,8 @@ PLANTS = {
     "serves_records_above_the_high_watermark": Plant(
         "split_halves,power_all",
         ("logeion/log/reading/view.py",),
-        "self._find_slice(offset, max_bytes, end_segment, end_position)",
-        "self._find_slice(offset, max_bytes, end_segment, 1 << 40)",
+        "self._find_slice(offset, max_bytes, end_offset, end_segment, end_position)",
+        "self._find_slice(offset, max_bytes, end_offset, end_segment, 1 << 40)",
     ),
     "does_not_apply_the_journal": Plant(
         "power_all", ("logeion/log/restart/opening.py",), "= redo.parse_journal_links(listed)", "= []"

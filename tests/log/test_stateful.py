@@ -201,7 +201,9 @@ class LogMachine(RuleBasedStateMachine):
         offset = self.log.start_offset
         seen: dict[int, bytes | None] = {}
         while True:
-            found = self.view.locate_batches(offset, 400, end_segment=segment, end_position=position)
+            found = self.view.locate_batches(
+                offset, 400, end_offset=self.log.high_watermark, end_segment=segment, end_position=position
+            )
             if found is None:
                 break
             data = self.disk.pread(found.fd, found.size, found.position)

@@ -92,7 +92,9 @@ def committed(log: Log, size: int = 300) -> list[int]:
     found: list[int] = []
     offset, (segment, position) = log.start_offset, log.watermark.last_stable_file_position()
     with closing(view_of(log)) as view:
-        while piece := view.locate_batches(offset, size, end_segment=segment, end_position=position):
+        while piece := view.locate_batches(
+            offset, size, end_offset=log.last_stable_offset, end_segment=segment, end_position=position
+        ):
             data, listed = piece.read(), aborted_in(log, view, piece)
             piece.release()
             assert listed is not None
@@ -181,7 +183,7 @@ def test_a_slice_of_a_segment_that_is_compacted_meanwhile_must_be_taken_again() 
     end(log, 1, False)
     settle(log)
     view = view_of(log)
-    piece = view.locate_batches(0, 1000, end_segment=0, end_position=log.size)
+    piece = view.locate_batches(0, 1000, end_offset=log.end_offset, end_segment=0, end_position=log.size)
     assert piece is not None and aborted_in(log, view, piece) == [Ended(1, 0, 1, 2)]
     compact_all(log)
     assert aborted_in(log, view, piece) is None

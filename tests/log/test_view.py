@@ -36,7 +36,12 @@ def _filled(disk: Files | None, directory: Path = DIRECTORY, *, count: int = 30,
 def _read(view: LogView, log: Log, offset: int, max_bytes: int = 500) -> bytes | None:
     segment, position = log.watermark.file_position()
     found = view.locate_batches(
-        offset, max_bytes, end_segment=segment, end_position=position, log_start=log.start_offset
+        offset,
+        max_bytes,
+        end_offset=log.high_watermark,
+        end_segment=segment,
+        end_position=position,
+        log_start=log.start_offset,
     )
     if found is None:
         return None
@@ -77,7 +82,7 @@ def test_a_slice_begins_with_the_batch_that_holds_the_offset(disk: MemoryDisk) -
     log.advance_high_watermark(5)
     view = LogView(DIRECTORY, descriptors=Descriptors(disk))
     segment, position = log.watermark.file_position()
-    found = view.locate_batches(3, 1, end_segment=segment, end_position=position)
+    found = view.locate_batches(3, 1, end_offset=5, end_segment=segment, end_position=position)
     assert found is not None and found.first_offset == 2
 
 
@@ -94,7 +99,7 @@ def test_rolls_and_deletions_are_noticed(disk: MemoryDisk) -> None:
         _read(view, log, 10)
     segment, position = log.watermark.file_position()
     with pytest.raises(OffsetOutOfRangeError):
-        view.locate_batches(3, 100, end_segment=segment, end_position=position)
+        view.locate_batches(3, 100, end_offset=log.high_watermark, end_segment=segment, end_position=position)
     assert _all(view, log, 40) == list(range(40, 60))
 
 
@@ -103,7 +108,7 @@ def test_a_slice_in_flight_survives_the_deletion_of_its_segment_and_the_eviction
     descriptors = Descriptors(limit=2)
     view = LogView(tmp_path / "orders-0", descriptors=descriptors)
     segment, position = log.watermark.file_position()
-    found = view.locate_batches(0, 500, end_segment=segment, end_position=position)
+    found = view.locate_batches(0, 500, end_offset=log.high_watermark, end_segment=segment, end_position=position)
     assert found is not None
     expected = os.pread(found.fd, found.size, found.position)
     log.delete_records_before(20)
@@ -182,5 +187,7 @@ def test_errors_name_the_file(disk: MemoryDisk) -> None:
         _read(view, log, 0)
     assert str(raised.value.path).endswith("00000.log")
     with pytest.raises(StorageError) as raised:
-        LogView(Path("/nowhere"), descriptors=Descriptors(Files())).locate_batches(0, 1, end_segment=0, end_position=9)
+        LogView(Path("/nowhere"), descriptors=Descriptors(Files())).locate_batches(
+            0, 1, end_offset=1, end_segment=0, end_position=9
+        )
     assert str(raised.value.path) == "/nowhere"

@@ -15,7 +15,8 @@ from tests.harness.tools import ROOT, TOOLS
 
 WHEELS = TOOLS / f"manual-wheels-{sys.implementation.cache_tag}"
 TRINO = TOOLS / "trino/bin/trino-server"
-PAGES = [ROOT / "README.md", ROOT / "docs/tutorial.md", *sorted(ROOT.glob("docs/recipes/*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "docs/tutorial.md", ROOT / "docs/use/service.md"]
+PAGES += sorted(ROOT.glob("docs/recipes/*.md"))
 
 
 def requirements() -> list[str]:

@@ -28,7 +28,9 @@ from tests.manual.downloads import TRINO, WHEELS
 
 INSTALL = pages.Command("pip install .", "")
 # These commands change nothing, and show a state that takes a moment to come about. So they are polled.
-ONLY_LOOKS = re.compile(r"logeion (shell <<< '?)?(tree|consume|topic describe|cluster health$|group (lag|members))\b")
+ONLY_LOOKS = re.compile(
+    r"logeion (shell <<< '?)?(tree|consume|topic describe|cluster health$|group (lag|members|letters))\b"
+)
 COMMAND_S, STATE_S = 300, 60
 
 
@@ -172,7 +174,7 @@ def main(*names: str) -> None:
         shutil.rmtree(home / "logeion")
         for name in names:
             reader.environment["PWD"] = tempfile.mkdtemp(dir=home)
-            reader.may_log_errors = name.endswith("_outage.md")
+            reader.may_log_errors = name.endswith(("_outage.md", "service.md"))
             text = "".join((ROOT / part).read_text() for part in name.split("+"))
             reader.follow(readme[installed:] if name == "README.md" else pages.steps(text))
     finally:

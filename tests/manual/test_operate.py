@@ -27,6 +27,7 @@ WALK = [
     ("settings.md", "Configure a node", "debug"),
     ("settings.md", "Settings that change while nodes run", ""),
     ("http-api.md", "Admin API", "refunds"),
+    ("monitoring.md", "Mute findings", "price-cache-*"),
     ("monitoring.md", "Metrics", ""),
     ("monitoring.md", "Events and logs", '"kind"'),
     ("authentication.md", "TLS", "certs/cluster-1.pem"),

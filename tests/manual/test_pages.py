@@ -23,9 +23,16 @@ def follow(home: Path, *names: str) -> None:
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(900)
-def test_the_readme_the_tutorial_and_the_web_recipes_run_as_written(tmp_path: Path) -> None:
+def test_the_readme_the_tutorial_the_service_and_the_web_recipes_run_as_written(tmp_path: Path) -> None:
     """They share one installation, which costs more than a page does."""
-    follow(tmp_path, "README.md", "docs/tutorial.md", "docs/recipes/fastapi.md", "docs/recipes/django.md")
+    follow(
+        tmp_path,
+        "README.md",
+        "docs/tutorial.md",
+        "docs/use/service.md",
+        "docs/recipes/fastapi.md",
+        "docs/recipes/django.md",
+    )
 
 
 @pytest.mark.release

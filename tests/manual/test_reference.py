@@ -43,12 +43,13 @@ SLOW_STORIES = (
     "a_client_jumps_to_the_end_twice_without_a_commit",
     "a_queue_loses_its_only_worker",
     "a_queue_piles_up",
+    "a_queue_was_forgotten_three_weeks_ago",
     "all_jobs_of_a_queue_die",
     "the_workers_of_a_queue_crash_at_their_first_job",
 )
 SLOW_METRICS = (
     *("_absent_seconds", "_present_seconds", "_at_risk", "_falling_behind_seconds"),
-    *("_beyond_end_offsets", "_skipped_records", "_dead_ratio", "queue_standstill_attempts"),
+    *("_beyond_end_offsets", "_skipped_records", "_dead_ratio", "queue_standstill_attempts", "_retired"),
 )
 MODULES = [
     "",
@@ -197,9 +198,11 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
     stated = {
         (title.split()[-1], name, kind, frozenset(re.findall(r"\w+", "".join(labels))))
         for title, text in sections(PAGES["metrics.md"]).items()
-        if title != "Alerts"
+        if title not in ("Alerts", "Kinds of findings")
         for name, (kind, *labels, _) in rows(text).items()
     }
+    # This one needs a lost node. tests/findings/test_faults.py reads it from a cluster.
+    stated.remove(("/metrics", "logeion_muted_alerts", "gauge", frozenset({"alert"})))
     # These need an incident of minutes or days. The stories give them by the node's code, on a simulated clock.
     told = {
         ("/metrics/cluster", series.partition("{")[0], "gauge", frozenset(re.findall(r'(\w+)="', series)))
@@ -210,7 +213,6 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
 
     def scraped() -> bool:
         for path in ("/metrics", "/metrics/cluster"):
-            headers = {"authorization": f"Bearer {token(node)}"}
             page = httpx.get(address(node) + path, headers=headers, timeout=60, trust_env=False).raise_for_status()
             for family in text_string_to_metric_families(page.text):
                 name = family.name + "_total" * (family.type == "counter")
@@ -233,6 +235,9 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
         client.admin.commit_group_offsets("overtaken", {logeion.TopicPartition(trimmed, 0): 0})
         client.admin.delete_records(trimmed, 0, 2)
         client.admin.commit_group_offsets("blocked", {logeion.TopicPartition(topic, 0): 1})
+        headers = {"authorization": f"Bearer {token(node)}"}
+        for mute in ({"subject": "node", "name": "1"}, {"subject": "group", "name": "blocked"}):
+            httpx.post(f"{address(node)}/api/mute/add", json=mute, headers=headers, trust_env=False).raise_for_status()
         read = partial(client.consume, topic, enable_auto_commit=False, isolation_level="read_committed")
         with (
             client.producer(transactional_id="open", transaction_timeout_ms=240_000) as producer,

@@ -23,7 +23,7 @@ SEARCHES = {
     "compression_type": "reference/client-options.html",
     "grow_topic": "reference/python/client.html",
     "topics.auto_create": "reference/settings.html",
-    "dead letters": "use/queues.html",
+    "dead letters": "reference/dead-letters.html",
     "restore": "operate/backup.html",
 }
 

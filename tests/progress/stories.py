@@ -9,7 +9,15 @@ from collections.abc import Callable
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, OffsetKey, OffsetValue, ShareValue
+from logeion.actors.coordinator.records import (
+    ClassicValue,
+    GroupKey,
+    GroupRecord,
+    OffsetKey,
+    OffsetValue,
+    ShareValue,
+    Tenure,
+)
 from logeion.actors.coordinator.tenure import describe_past, update_tenure
 from logeion.actors.gateway.records.cursors import Cursors
 from logeion.actors.gateway.records.fetch_gaps import FetchGaps, list_fetches
@@ -399,7 +407,7 @@ def a_hang_before_the_first_commit(story):
     story.join()
     story.run(5 * MINUTE)
     story.leave()  # as a client does after its poll interval
-    story.run(7 * MINUTE)
+    story.run(10 * MINUTE)
 
 
 @expects("stuck", "GroupStuck")
@@ -547,7 +555,15 @@ def a_consumer_falls_behind(story):
     story.join()
     story.run(HOUR, read=(4, 4))
     assert story.findings[0].title == "Group g is 36 min behind, and falls further behind"
-    assert "records.run(handler, concurrency=N)" in story.findings[0].detail
+    assert "more or faster consumers. If it uses Logeion's client, records.run(" in story.findings[0].detail
+
+
+@expects("falling_behind", "GroupFallingBehind")
+def consumers_of_one_partition_each_fall_behind(story):
+    story.join("a", (0,))
+    story.join("b", (1,), beside=True)
+    story.run(HOUR, read=(4, 4))
+    assert "It needs faster consumers, or more partitions" in story.findings[0].detail
 
 
 @expects("at_risk falling_behind", "GroupAtRisk")
@@ -648,7 +664,115 @@ def a_finished_consume_and_a_restart(story):
     story.run(10 * MINUTE)
 
 
+@expects("at_risk", "GroupAtRisk")
+def an_old_burst_takes_an_hour_and_has_ten_minutes(story):
+    story.retention_ms = 7 * DAY * 1000
+    story.write((3600, 3600), 10 * MINUTE - 7 * DAY)
+    story.join()
+    for _ in range(10):
+        story.run(MINUTE, write=(0, 0), read=(10, 10))
+        assert story.findings[0].kind == "at_risk"
+
+
+@expects("no_consumer at_risk", "GroupAtRisk")
+def a_start_does_not_end_the_warning_before_the_pace_is_known(story):
+    story.retention_ms = 7 * DAY * 1000
+    story.serve(MINUTE)
+    story.leave()
+    story.run(STEP_S, write=(0, 0))
+    story.serve(50)
+    story.leave()
+    story.write((3600, 3600), HOUR - 7 * DAY)
+    story.run(5 * MINUTE + 50, write=(0, 0))
+    story.join()
+    story.run(STEP_S, write=(0, 0), read=(1, 1))
+    assert story.findings[0].kind == "at_risk" and story.verdicts[0].activity == "reading"
+
+
+@expects("falling_behind", "GroupFallingBehind")
+def a_consumer_stays_six_hours_behind(story):
+    story.write_backlog(6 * HOUR, (50, 50))
+    story.join()
+    story.run(35 * MINUTE, write=(50, 50), read=(49, 49))
+    assert story.findings[0].title == "Group g is 6 h behind, and does not catch up"
+
+
+@expects("falling_behind", "GroupFallingBehind")
+def a_consumer_loses_ground_between_hourly_imports(story):
+    for hours in range(9, 0, -1):
+        story.write((10_000, 10_000), -hours * HOUR)
+    story.join()
+    story.run(35 * MINUTE, write=(0, 0), read=(20, 20))
+    assert {(row.trend, row.catch_up_ms) for row in story.verdicts} == {("steady", None)}
+
+
+@expects()
+def one_import_takes_a_day(story):
+    story.write((86_400, 86_400), -3 * HOUR)
+    story.join()
+    story.run(10 * MINUTE, write=(1, 1), read=(10, 10))
+
+
+@expects()
+def a_replay_of_hourly_imports_gains(story):
+    for hours in range(9, 0, -1):
+        story.write((10_000, 10_000), -hours * HOUR)
+    story.join()
+    story.run(10 * MINUTE, write=(0, 0), read=(50, 50))
+
+
 # Causes
+
+
+@expects("stuck")
+def a_sink_commits_its_quiet_partition_every_five_minutes(story):
+    story.write((5, 0), 0)
+    story.join()
+    for number in range(6):
+        story.run(5 * MINUTE, write=(10, 1), read=(10, 0))
+        assert bool(story.findings) == (number < 2)
+        story.run(2 * MINUTE, write=(10, 1), read=(10, 99))
+
+
+@expects("stuck")
+def a_viewer_that_never_commits_is_left_open(story):
+    story.committed, story.poll_ms = {}, DAY * 1000
+    story.join()
+    story.fetch(0, 0)
+    story.run(20 * MINUTE)
+    assert story.findings[0].level == "warning"
+
+
+@expects("stuck")
+def a_program_commits_the_offset_of_its_last_record_and_retention_deletes_that(story):
+    story.retention_ms = 20 * MINUTE * 1000
+    story.join()
+    story.run(STEP_S, read=(9, 9))
+    story.run(20 * MINUTE, write=(0, 0))
+    assert story.findings[0].level == "warning" and "last record's offset" in story.findings[0].detail
+    story.start = 10
+    story.run(2 * MINUTE, write=(0, 0))
+
+
+@expects("stuck")
+def such_a_program_hangs_after_quiet_times(story):
+    story.join()
+    story.run(STEP_S, read=(9, 9))
+    for _ in range(2):
+        story.run(10 * MINUTE, write=(0, 0))
+        story.run(2 * MINUTE, read=(10, 10))
+    story.run(MINUTE)
+    assert story.findings[0].level == "error"
+
+
+@expects()
+def three_consumers_in_a_row_commit_only_when_they_leave(story):
+    story.run(5 * MINUTE)
+    for _ in range(6):
+        story.join()
+        story.run(STEP_S, write=(0, 0))
+        story.leave()
+        story.run(STEP_S, write=(0, 0), read=(20, 20))
 
 
 @expects("stuck")
@@ -679,7 +803,7 @@ def a_member_reads_all_and_never_commits(story):
 def a_member_polls_but_repeats_its_first_record(story):
     story.committed = {}
     story.join()
-    for _ in range(12):
+    for _ in range(15):
         story.fetch(0, 0)
         story.fetch(1, 0)
         story.run(MINUTE)
@@ -829,6 +953,23 @@ def a_client_jumps_to_the_end_twice_without_a_commit(story):
     assert story.findings[0].title == "Group g has skipped 690 records"
 
 
+@expects("deleted_unread skipped", "GroupMissedRecords GroupSkippedRecords")
+def a_slow_client_jumps_and_then_commits_what_it_had_fetched(story):
+    story.ends, story.fetched = [5000, 0], 1000
+    story.join()
+    story.fetch(0, 1000)
+    story.run(MINUTE, write=(0, 0), read=(10, 0))
+    story.start = 1500
+    story.ends[1] = story.committed[1] = 1500
+    story.fetch(0, 1000)
+    story.fetch(0, 5000)
+    for _ in range(15):
+        story.run(STEP_S, write=(0, 0))
+        story.run(STEP_S, write=(0, 0), read=(10, 0))
+    assert (story.verdicts[0].skipped, story.verdicts[0].rewound) == (3500, 0)
+    assert [report.count for report in story.reports if report.kind == "skipped"] == [3500]
+
+
 def stop_with_a_partition_that_has_no_commit(story):
     story.ends, story.committed = [0, 40], {0: 0}
     story.join()
@@ -929,6 +1070,9 @@ def all_jobs_of_a_queue_die(story):
     story.serve(HOUR)
     story.dying = 1
     story.run(10 * MINUTE, read=ALL)
+    assert story.findings[0].command == ["queue", "describe", "g"] and "letters" not in story.findings[0].detail
+    (finding,) = find_queue_problems("g", story.verdicts, described=False, has_letters=True)
+    assert finding.command == ["queue", "letters", "g"]
 
 
 @expects()
@@ -944,6 +1088,17 @@ def a_queue_piles_up(story):
     story.retention_ms = HOUR * 1000
     story.join()
     story.run(HOUR, read=(1, 1))
+
+
+@expects()
+def a_queue_was_forgotten_three_weeks_ago(story):
+    story.retention_ms, story._tenure = 7 * DAY * 1000, Tenure(BEGAN_MS - 22 * DAY * 1000, BEGAN_MS - 21 * DAY * 1000)
+    story.write((50, 50), -7 * DAY)
+    story.move_coordinator()
+    story.run(MINUTE)
+    story.start = 20
+    story.run(5 * MINUTE)
+    assert story.verdicts[0].history.retired
 
 
 @expects("deleted_jobs")

@@ -13,10 +13,11 @@ from logeion.actors.node.monitor.verdicts import redact_verdicts_for_user
 from logeion.actors.runtime.cluster.group_positions import committed_offsets_by_partition
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, TOPIC, Access, Permissions
 from logeion.actors.settings.sections import AclsSection
+from logeion.findings.finding import Finding, sort_by_urgency
 from logeion.progress.facts import Bounds, Member, Reading, Sample
-from logeion.progress.findings import Finding, find_group_problems, sort_by_urgency
+from logeion.progress.findings import find_group_problems
 from logeion.progress.reader import ReaderWatch
-from logeion.progress.verdict import History, assess_progress
+from logeion.progress.verdict import History, assess_progress, sum_progress
 from logeion.wire.acls import PatternType, Permission
 from tests.actors.gateway.gateway_world import ORDERS
 from tests.progress.stories import IMAGE
@@ -83,6 +84,30 @@ def test_losses_that_can_be_prevented_come_first_and_then_the_larger_numbers():
     ordered = [make("e", "error", 1, 0), make("d", "error", 9, 5), make("c", "error", 2_999), make("b", "error", 2)]
     ordered.append(make("a", "warning", 10**6))
     assert sort_by_urgency(reversed(ordered)) == ordered
+
+
+def test_a_group_is_at_risk_if_one_of_its_lagging_partitions_is():
+    log, history = Bounds(0, 100, retention_ms=1000), History(activity="away", is_regular=True, pace=0.0)
+    rows = [assess_progress("t", 0, 5, log, None, history, age_at=lambda _, age=age: age) for age in (900, 100)]
+    assert [row.at_risk for row in rows] == [True, False] and sum_progress(rows).at_risk
+
+
+def test_the_trouble_in_one_topic_hides_none_in_another():
+    app = Member("1", "app", "h")
+
+    def assess(topic, number=0, member=app, **history):
+        return assess_progress(topic, number, 5, LOG, member, History(**history), age_at=lambda _: 90_000)
+
+    rows = [
+        assess("hot", activity="reading", arrivals=900, behind=True, falling_ms=60_000),
+        assess("hot", 1, activity="reading"),
+        assess("slow", activity="reading", falling_ms=60_000),
+        assess("stuck", activity="standing", standstill_ms=60_000),
+        assess("left", member=None, activity="away", absent_ms=60_000),
+    ]
+    found = {finding.kind: finding.detail for finding in find_group_problems("g", rows, 0, described=False)}
+    assert found.keys() == {"hot_partition", "falling_behind", "stuck", "no_consumer"}
+    assert "in slow-0 than" in found["falling_behind"] and "group delete-offsets" in found["no_consumer"]
 
 
 def test_the_lag_of_a_compacted_topic_is_called_an_upper_limit():

@@ -210,11 +210,15 @@ def test_commands_console_and_metrics_give_the_same_states(users, run):
     in_rules = set(re.findall(r"logeion_(?:consumergroup|queue)_\w+", prometheus.render_alert_rules()))
     # A metric that names no problem is left out, and these problems are not staged.
     in_rules = {
-        name for name in in_rules if not re.search("absent|present|beyond|queue_(at_risk|fall|over|stand)", name)
+        name
+        for name in in_rules
+        if not re.search("absent|present|beyond|queue_(at_risk|fall|over|stand|retired)", name)
     }
-    eventually(
-        lambda: in_rules <= set(re.findall(r"\n(\w+)\{", http.get("/metrics/cluster").text)), "the rules' metrics"
-    )
+
+    def list_missing_metrics():
+        return in_rules - set(re.findall(r"\n(\w+)\{", http.get("/metrics/cluster").text))
+
+    eventually(lambda: not list_missing_metrics(), list_missing_metrics)
     (event,) = whole(http, "/api/events?match=group.deleted_unread&group=mailer").json()["events"]
     assert event["fields"] == {"group": "mailer", "topic": "mails", "offsets": 30}
 

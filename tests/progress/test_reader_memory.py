@@ -48,6 +48,13 @@ def test_a_skip_outlasts_a_move_that_comes_before_the_next_commit():
     assert show(memory, CLEAN, 2, committed=44).skipped == 0
 
 
+def test_a_late_commit_of_what_a_client_had_fetched_before_its_jump_does_not_end_the_skip():
+    memory = ReaderMemory()
+    show(memory, LOST, 1, committed=30)
+    assert show(memory, CLEAN, 2, committed=40) == LOST
+    assert show(memory, CLEAN, 2, committed=64).skipped == 0
+
+
 def test_a_short_rewind_after_the_move_does_not_end_the_skip():
     memory = ReaderMemory()
     show(memory, LOST, 1)

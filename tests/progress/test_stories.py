@@ -1,6 +1,7 @@
 """What screens and alerts say in each story, and the limits of the watch."""
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -9,13 +10,26 @@ from logeion.actors.group_index import watch
 from logeion.actors.node.monitor.rebalances import SETTLED_MS, find_rebalance_loops
 from logeion.admin_api.shapes import Event
 from logeion.cli.generate import prometheus
+from logeion.progress.figures import GROUP_FIGURES
+from logeion.progress.findings import find_group_problems
 from tests.harness.tools import require_tool
-from tests.progress.stories import HOUR, MINUTE, STORIES, Story, play
+from tests.progress.stories import DAY, HOUR, MINUTE, STEP_S, STORIES, Story, play
 
 
 @pytest.mark.parametrize("name", STORIES)
 def test_screens_show_only_the_findings_of_the_story(name):
     assert play(name).kinds == STORIES[name][1]
+
+
+@pytest.mark.parametrize("seconds", range(2 * STEP_S, MINUTE + 1, STEP_S))
+def test_an_open_viewer_is_not_overdue_in_its_first_seconds_either(seconds):
+    story = Story()
+    story.committed, story.poll_ms = {}, DAY * 1000
+    story.run(MINUTE - seconds, write=(0, 0))
+    story.join()
+    story.fetch(0, 0)
+    story.run(seconds)
+    assert story.verdicts and not any(map(GROUP_FIGURES["overdue_seconds"], story.verdicts))
 
 
 def make_rule_test(name, story, alerts, ended_at):
@@ -57,6 +71,8 @@ def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the
     queue.now = HOUR + 10 * MINUTE
     queue.series = {'logeion_queue_deleted_records_total{group="q"}': dict(enumerate("00" + "5" * 70))}
     tests.append(make_rule_test("a queue loses jobs", queue, ["QueueMissedJobs"], 3 * MINUTE))
+    queue.series['logeion_queue_retired{group="q"}'] = dict(enumerate("1" * 72))
+    tests.append(make_rule_test("a forgotten queue loses jobs", queue, [], 3 * MINUTE))
     (tmp_path / "rules.yml").write_text(prometheus.render_alert_rules())
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
     promtool = require_tool("promtool", "apt-get install prometheus")
@@ -77,6 +93,44 @@ def test_throwaway_groups_displace_no_service_and_groups_that_ran_once_are_forgo
     story.now += int(watch.EMPTY_S)
     story.run(MINUTE)
     assert not story.watch.groups
+
+
+@pytest.mark.parametrize(
+    ("retention_days", "used_days", "ends_days"), [(1, 0, 14), (-1, 0, 14), (10, 0, 20), (7, 90, 90)]
+)
+def test_the_findings_of_an_absent_group_end_and_return_with_it(retention_days, used_days, ends_days):
+    story = Story(scraped=True)
+    story.retention_ms = max(-1, retention_days * DAY * 1000)
+    story.serve(HOUR // 2)
+    story.now += used_days * DAY
+    story.serve(MINUTE)
+    story.leave()
+    story.run(2 * MINUTE)
+    story.start = story.ends[0]
+    story.now += ends_days * DAY - HOUR
+    story.run(MINUTE)
+    assert {"no_consumer", "deleted_unread"} <= {finding.kind for finding in story.findings}
+    assert story.watch.list_notable_groups(story.now) and story.watch.has_stake("g")
+
+    story.now += 2 * HOUR
+    story.start, story.reports = story.ends[0], []
+    story.series.clear()
+    story.run(2 * MINUTE)
+    assert not (story.findings or story.reports or find_group_problems("g", story.verdicts, 0, described=True))
+    assert not [name for name in story.series if re.search("missed|at_risk|absent|overdue", name)]
+    assert not story.watch.list_notable_groups(story.now) and not story.watch.has_stake("g")
+
+    story.serve(MINUTE)
+    assert [finding.kind for finding in story.findings] == ["deleted_unread"]
+
+
+def test_a_trim_is_noticed_at_once_although_the_group_rests():
+    story = Story()
+    story.run(2 * MINUTE)
+    for start in (10, 20, 30):
+        story.start = start
+        story.run(STEP_S)
+        assert story.watch.with_progress_history(story.positions(), story.now).histories[0][2].missed == start
 
 
 def test_a_group_that_was_not_watched_reports_its_loss_when_it_returns():

@@ -1,5 +1,7 @@
 """The sample of data formats 3 and 4: a crashed node with a journal, a queue, schemas, a processor and an export.
 
+Samples after 0.5.0 also have the receipt of a ``topic copy``, in format 1.
+
 The processor was written against commit c6cf3d73. Do not change it: the samples hold its state.
 """
 
@@ -14,10 +16,12 @@ import pyarrow.parquet
 
 import logeion
 from logeion import Topic, streams
+from tests.harness.polling import until
 from tests.released.nodes import WAIT_S, Nodes, running_nodes
 from tests.released.topics import create_topic
 
 BEGIN, JOURNALED = 1_700_000_040_000, 60
+COPY = "topic", "copy", "jobs", "copied", "--from", "2", "--since", "1h", "--yes"
 
 
 class Sale(msgspec.Struct):
@@ -69,6 +73,8 @@ def write(folder: Path) -> None:
                     if job.value % 2 == 0:
                         job.accept().result()
             nodes.run("backup", "create", folder / "backup")
+            nodes.run(*COPY)
+            (folder / "has-copy").touch()
             for number in range(JOURNALED):
                 producer.send("journaled", b"%d" % number).result()
     # As in a power cut, the segment loses its second half, which only the journal had made durable.
@@ -94,3 +100,9 @@ def check(folder: Path) -> None:
         assert sorted(unfinished) == [1, 3, 5, 7, 9]
         nodes.run("backup", "restore", folder / "backup", "jobs=restored", "--skip", "groups")
         assert read_values(Topic("restored", value=int)) == list(range(10))
+        if (folder / "has-copy").exists():
+            with client.producer() as producer:
+                producer.send(jobs, 10).result()
+            assert "continues an earlier copy" in nodes.run(*COPY)
+            until(lambda: 10 in read_values(Topic("copied", value=int)), WAIT_S, "the copy's last commit")
+            assert read_values(Topic("copied", value=int)) == list(range(2, 11))

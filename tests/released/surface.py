@@ -27,11 +27,14 @@ Surface = dict[str, Any]
 Parameters = list[tuple[str, str, bool]]
 
 
-def describe_surface(broker: Broker) -> Surface:
-    """The surface of this checkout, whose node runs as ``broker``."""
+def describe_surface(broker: Broker, *, internal: bool = False) -> Surface:
+    """The surface of this checkout, whose node runs as ``broker``.
+
+    Members that call themselves "Internal" are not offered. But the samples up to 52b955ff have some, and those stay.
+    """
     versions = ask(broker.bootstrap, API_VERSIONS, 0, apis.ApiVersionsRequest()).api_keys
     return {
-        "python": dict(list_python_names()),
+        "python": dict(list_python_names(internal=internal)),
         "commands": dict(list_commands()),
         "settings": [line.split()[0] for line in run("config", "show", "--origin").splitlines()[1:] if line.strip()],
         "fixtures": re.findall(r"^\| `(\w+)`", "\n".join(python_api.fixtures()), re.MULTILINE),
@@ -41,7 +44,7 @@ def describe_surface(broker: Broker) -> Surface:
     }
 
 
-def list_python_names() -> Iterator[tuple[str, Parameters | None]]:
+def list_python_names(*, internal: bool) -> Iterator[tuple[str, Parameters | None]]:
     for module in map(importlib.import_module, python_api.PAGES):
         for name in getattr(module, "__all__", None) or list_public_attributes(module):
             thing = getattr(module, name)
@@ -50,7 +53,9 @@ def list_python_names() -> Iterator[tuple[str, Parameters | None]]:
             if inspect.isclass(thing) and not issubclass(thing, BaseException):
                 for member in list_public_attributes(thing):
                     value = inspect.getattr_static(thing, member)
-                    yield f"{module.__name__}.{name}.{member}", list_parameters(getattr(value, "__func__", value))
+                    value = getattr(value, "__func__", value)
+                    if internal or not (inspect.getdoc(value) or "").startswith(python_api.INTERNAL):
+                        yield f"{module.__name__}.{name}.{member}", list_parameters(value)
 
 
 def list_public_attributes(thing: object) -> list[str]:

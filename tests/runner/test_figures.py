@@ -8,6 +8,8 @@ import re
 import msgspec
 import pytest
 
+from logeion.admin_api.steering import Tree
+from logeion.cli.actors.tree_lines import format_tree_lines
 from logeion.client import telemetry
 from logeion.client.figures import PAUSES, Reporter
 from logeion.console import jobs
@@ -37,6 +39,16 @@ def again(record, task):
     time.sleep(0.02)
     task.send(topic, record.value)
 streams.run(processor)
+"""
+# Its first record is rejected, and its second meets an outage.
+WAITS = """
+import logeion
+from logeion.client.consumer import retrier
+retrier.OUTAGE_S = 1.0
+def handle(record):
+    raise ConnectionError if record.offset else logeion.RejectError
+with logeion.connect() as client, client.consume("waits", group="waits", safe=True) as records:
+    records.run(handle, concurrency=1)
 """
 SENDS = """
 import logeion
@@ -83,6 +95,21 @@ def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatc
     assert told(4) == Figures(in_per_s=10, out_per_s=1.5, lag=7, restoring=7, handler_ms=50)
     assert [told(5 + second) for second in range(PAUSES)][-1] == Figures(lag=7, restoring=7)
     assert told(20, last=True) == Figures()
+    telemetry.RETRIES.add(4, "g", "t")
+    telemetry.DEAD_LETTERS.add(2, "g", "t")
+    telemetry.OUTAGE_TIME.add_source(source.left)
+    assert told(21) == Figures(lag=7, restoring=7, retries=4, dead_letters=2, outage_s=4)
+
+
+def test_retries_and_letters_add_up_and_the_longest_outage_counts_while_it_is_told():
+    host = running()
+    tell(host, 0, 7, retries=5, dead_letters=1, outage_s=12)
+    tell(host, 0, 7, retries=2, outage_s=13)
+    tell(host, 1, 9, retries=1, dead_letters=1, outage_s=30)
+    host.step(SAMPLE_S)
+    assert shown(host) == Figures(retries=8, dead_letters=2, outage_s=30)
+    host.step(SAMPLE_S)
+    assert shown(host) == Figures(retries=8, dead_letters=2)
 
 
 def test_figures_add_up_cause_no_reports_of_their_own_and_expire():
@@ -132,13 +159,40 @@ def test_no_figures_make_a_report_unreadable():
     assert shown(host) == Figures(**most | {"restoring": PROCESSES_MAX})
     full = InstanceStatus(number=127, state="starting", pid=2**22, last_error="x" * jobs.ERROR_MAX, figures=shown(host))
     status = RunnerStatus(host="a", run="b", instances=[full] * jobs.INSTANCES_MAX)
-    assert len(msgspec.json.encode(status)) < jobs.REPORT_BYTES - 1_000
+    assert len(msgspec.json.encode(jobs.fit_report(status))) < jobs.REPORT_BYTES - 1_000
 
 
 def test_the_report_of_an_older_runner_has_no_figures():
     old = '{"host": "a", "run": "b", "instances": [{"number": 0, "state": "running"}]}'
     job = jobs.job_from_reports("pay", [(0, "a/b", old)], 0)
     assert (job.running, job.figures) == (1, None)
+
+
+@pytest.mark.parametrize(("outage_s", "problem"), [(0, ""), (12, "a: instance 1 waits for an outage to end")])
+def test_a_wait_for_an_outage_is_the_problem_of_a_program_that_still_runs(outage_s, problem):
+    instances = [
+        jobs.InstanceStatus(number=0, state="running"),
+        jobs.InstanceStatus(number=1, state="running", figures=Figures(retries=3, outage_s=outage_s)),
+    ]
+    report = msgspec.json.encode(jobs.RunnerStatus(host="a", run="b", wanted=2, instances=instances)).decode()
+    job = jobs.job_from_reports("pay", [(0, "a/b", report)], 0)
+    assert (job.state, job.problem.partition(": its log")[0]) == ("running", problem)
+    *_, first, second = format_tree_lines(Tree(chaos=False, faults=[], nodes=[]), 200, 24, [job])
+    assert ("outage" in first.plain, "waits for an outage" in second.plain) == (False, bool(outage_s))
+
+
+@pytest.mark.parametrize(
+    ("state", "problem"), [("running", "b: instance 0: exit code 1"), ("lost", "b: the runner has stopped reporting")]
+)
+def test_a_wait_for_an_outage_does_not_hide_the_problem_of_another_host(state, problem):
+    waiting = InstanceStatus(number=0, state="running", figures=Figures(outage_s=12))
+    failed = InstanceStatus(number=0, state="failed", last_error="exit code 1")
+    runners = [
+        RunnerStatus(host="a", run="r", instances=[waiting]),
+        RunnerStatus(host="b", run="r", state=state, instances=[failed]),
+    ]
+    reports = [(0, runner.record_key, msgspec.json.encode(runner).decode()) for runner in runners]
+    assert jobs.job_from_reports("pay", reports, 0).problem == problem
 
 
 @pytest.mark.second_tier
@@ -154,6 +208,19 @@ def test_a_program_shows_its_figures_without_any_set_up(broker, client, tmp_path
         for line in ("program ls", "program ls busy", "top --once -i 0.5"):
             wanted = r"RESTARTS +IN/S +OUT/S +LAG +FAILED.*\nbusy.* 1 +[1-9]\d* +[1-9]\d* +\d+ +1 "
             until(lambda: re.search(wanted, says(broker.bootstrap, line)), 20, lambda: says(broker.bootstrap, line))  # noqa: B023
+
+
+@pytest.mark.second_tier
+def test_a_service_shows_its_retries_its_dead_letters_and_its_wait_for_an_outage(broker, client, tmp_path):
+    client.admin.create_topic("waits", partitions=1)
+    with client.producer() as producer:
+        for value in (b"bad", b"good"):
+            producer.send("waits", value)
+    wanted = r"LAG +FAILED +RETRIES +DEAD-LETTERS +OUTAGE-S.*\nwaits.* 1 +[1-9]\d* +[1-9]\d* +1 +[1-9]"
+    with running_job(tmp_path, broker.bootstrap, "waits", python(WAITS)) as runner:
+        until(lambda: runner.instance(0).figures, READY_S, runner.log_tail)
+        until(lambda: re.search(wanted, says(broker.bootstrap, "program ls waits")), READY_S, runner.log_tail)
+        assert "instance 0 waits for an outage to end" in says(broker.bootstrap, "program ls")
 
 
 @pytest.mark.second_tier

@@ -11,6 +11,7 @@ everything acknowledged readable.
     python -m tests.sim.cluster_world --seeds 1000 --start 52 --step 64           (those in which processes lack CPU)
     python -m tests.sim.cluster_world --seeds 1000 --start 18 --step 32      (those that copy a compacted log anew)
     python -m tests.sim.cluster_world --seeds 1000 --start 10 --step 32        (those in which a port stays closed)
+    python -m tests.sim.cluster_world --seeds 1000 --start 26 --step 32        (planned moves, and acks=1)
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from logeion.log.disk import journal
 from logeion.log.log import Log
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
-from tests.sim.faults import compacted, firewalls, hangs, starvation, unclean
+from tests.sim.faults import compacted, firewalls, hangs, planned_moves, starvation, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world import power_judge
@@ -50,6 +51,7 @@ from tests.sim.world.cluster_judge import Key, Truth
 from tests.sim.world.compacted_judge import CompactedJudge
 from tests.sim.world.configs import differing_files
 from tests.sim.world.engine import Violated
+from tests.sim.world.hosts import Host
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import LogProcess, PartitionProcess, ReplicaProcess
 from tests.sim.world.storage import BUSY_S, constants_of, with_shared_writes, with_storage
@@ -87,6 +89,8 @@ HANGS = 16
 STARVES = 64
 # In one seed of ``FIREWALLS``, the other hosts can open no connection to one host for long.
 FIREWALLS = 32
+# In one seed of ``PLANNED``, leaders move as planned, and nothing fails.
+PLANNED = 32
 # Nodes and voters. The nodes with the highest numbers have no vote.
 SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
@@ -119,6 +123,8 @@ def _cluster_of(seed: int) -> Settings:
         return compacted.drawn(chance)
     if seed % FIREWALLS == 10:
         return firewalls.drawn(chance)
+    if seed % PLANNED == 26:
+        return planned_moves.drawn(chance)
     if seed % SEESAW == 5:
         return Settings(
             voters=1,
@@ -253,6 +259,8 @@ class ClusterWorld(PopulatedWorld):
             self.faulty_s = starvation.OVER_S
         if self.settings.firewall:
             self.faulty_s, self.pace = firewalls.OVER_S, chance.choice((0.7, 2.0))
+        if self.settings.planned_moves:
+            self.faulty_s = planned_moves.OVER_S
         self.faults: Faults | None = None
 
     def live(self) -> None:
@@ -268,7 +276,8 @@ class ClusterWorld(PopulatedWorld):
 
     @property
     def _tries_reads(self) -> bool:
-        return self.kind == "cluster" and self.settings.gateways > 0 and not self.settings.groups
+        settings = self.settings
+        return self.kind == "cluster" and settings.gateways > 0 and not (settings.groups or settings.planned_moves)
 
     @classmethod
     @contextlib.contextmanager
@@ -295,6 +304,8 @@ class ClusterWorld(PopulatedWorld):
                 # These worlds are long, so they have few records. Some partitions are idle when the hang begins.
                 self.add_producer(key, pace=chance.choice((0.4, 3.0)), until=until)
                 continue
+            if self.settings.planned_moves:
+                self.add_careless(key, pace=0.005, until=until)
             if number:
                 # Further partitions share journals and syncs with the first. Fewer clients are enough for that.
                 self.add_producer(key, pace=self._draw_pace(), until=until)
@@ -322,6 +333,7 @@ class ClusterWorld(PopulatedWorld):
         faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
         faults = compacted.Copies if self.settings.compaction else faults
         faults = firewalls.Firewalls if self.settings.firewall else faults
+        faults = planned_moves.PlannedMoves if self.settings.planned_moves else faults
         self.faults = faults(self, until, self.pace)
         self.faults.ambushes.tries_reads = self._tries_reads
         self.faults.begin()
@@ -359,7 +371,13 @@ class ClusterWorld(PopulatedWorld):
         if self.groups is not None:
             self.groups.elected(truth)
 
+    def drained(self, host: Host) -> None:
+        super().drained(host)
+        if isinstance(self.faults, planned_moves.PlannedMoves):
+            self.faults.drained(host)
+
     def committed(self, truth: Truth, host: int) -> None:
+        self.moves_judge.committed(truth)
         if self.faults is not None:
             self.faults.ambushes.committed(truth, host)
         if self.groups is not None:
@@ -425,6 +443,7 @@ class ClusterWorld(PopulatedWorld):
         """All replicas of these partitions, or of all, hold the same bytes, and those are the truth."""
         for truth in truths or self.judge.truths.values():
             assert truth.newest is not None
+            self.moves_judge.committed(truth, final=True)
             if isinstance(self.judge, CompactedJudge):
                 self.judge.check_replicas(truth, self.logs_of(truth))
                 continue

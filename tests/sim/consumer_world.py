@@ -5,6 +5,9 @@ also have bad records under one of the policies, transactions, commits of single
 pause, and commits that must be retried. The judge allows no skipped record, no repetition of a finished one, no commit
 that goes back, no record of a paused partition, no late read, and no warning.
 
+In some seeds members lose the network, or the coordinator stands still, for longer than a session. No member may get a
+record once the coordinator has removed it. Only a lost network excuses repeats and refused commits.
+
 The producers are simulated: a dead letter is stored after a delay, and a transaction's offsets are one commit.
 
     python -m tests.sim.consumer_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
@@ -18,6 +21,7 @@ import contextlib
 import itertools
 import logging
 import random
+import re
 import sys
 from collections.abc import Callable, Iterable
 from types import SimpleNamespace
@@ -59,10 +63,24 @@ PROTOCOLS = {
 }
 POLICIES = [None, "raise", "skip", "dead-letter:dead"]  # None: a topic of bytes, and only the plain ways to read
 PIECES = [1, 2000, 2000, 3, 2000]  # the small pieces end inside batches
+# What else happens in a seed. "mixed": some members have safe=True, and some use ``run``. The outages include that.
+TROUBLES = [None, "mixed", None, "cut", None, None, "standstill", "cut", None, "mixed", None]
+# The warnings that each of these explains.
+WARNINGS = {
+    "mixed": "holds up its partition",
+    "standstill": "holds up its partition|hands out no records",
+    "cut": "holds up its partition|hands out no records|lost its partitions|will be read again|was closed, and",
+}
 NODE: Any = SimpleNamespace(config=SimpleNamespace(limits=SimpleNamespace(partitions=1000)))
 EXCHANGE: Any = SimpleNamespace(
     header=SimpleNamespace(api_version=9, client_id="c"),
-    connection=SimpleNamespace(peer=("host", 1), rights=SimpleNamespace(principal="")),
+    connection=SimpleNamespace(
+        peer=("host", 1),
+        rights=SimpleNamespace(principal=""),
+        missing_topics={},
+        cluster=SimpleNamespace(image=SimpleNamespace(topic=lambda name: name)),
+        clients=SimpleNamespace(refused=SimpleNamespace(record_refusal=lambda *refusal, **names: None)),
+    ),
 )
 
 
@@ -89,15 +107,24 @@ class Coordinator:
         self.machine.topics = {"a": (TOPIC_ID, PARTITIONS)}
         self._tokens = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[Any]] = {}
+        self.down_until = self._lost_s = 0.0
+
+    def stand_still(self, duration_s: float) -> None:
+        """As in a restart: no request is answered, and no session ends."""
+        self._lost_s += duration_s
+        self.down_until = clock.now() + duration_s
 
     async def call_coordinator(self, _: str, message: Any, *__: object) -> Any:
+        if clock.now() < self.down_until:
+            await asyncio.sleep(self.down_until - clock.now())
         token = next(self._tokens)
         answer = self._waiting[token] = asyncio.get_running_loop().create_future()
-        self._follow(self.machine.handle(token, message, Now(clock.now(), 0), f"member-{token}"))
+        self._follow(self.machine.handle(token, message, Now(clock.now() - self._lost_s, 0), f"member-{token}"))
         return await answer
 
     def tick(self) -> None:
-        self._follow(self.machine.on_timer(Now(clock.now(), 0)))
+        if clock.now() >= self.down_until:
+            self._follow(self.machine.on_timer(Now(clock.now() - self._lost_s, 0)))
         clock.call_later(1.0, self.tick)
 
     def _follow(self, step: Step) -> None:
@@ -122,9 +149,21 @@ class Network(FakeCluster):
         self.world, self.logs, self.committed = world, world.log.logs, world.log.committed
         self._lines: dict[str, asyncio.Lock] = {}
         self.left = False  # whether the request to leave the group is sent
+        self.cut_until = 0.0
+        self._member_id = ""
+
+    def check_session(self) -> None:
+        """Call this when the member gets a record."""
+        if self._member_id not in self.world.coordinator.machine.membership.members:
+            self.world.violated("a member gets a record after the coordinator has removed it")
+
+    async def _wait_out_cut(self) -> None:
+        while clock.now() < self.cut_until:
+            await asyncio.sleep(self.cut_until - clock.now())
 
     async def call(self, api_key: int, body: Any, *, purpose: str = "", **options: Any) -> Any:
         self.left |= api_key == 13 or (api_key == 68 and body.member_epoch < 0)
+        self._member_id = body.member_id if api_key in (14, 68) else self._member_id
         task = asyncio.create_task(self._serve(api_key, body, purpose))
         await asyncio.wait([task])
         return task.result()
@@ -132,7 +171,9 @@ class Network(FakeCluster):
     async def _serve(self, api_key: int, body: Any, purpose: str) -> Any:
         async with self._lines.setdefault(purpose, asyncio.Lock()):
             await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
+            await self._wait_out_cut()
             answer = await self._answer(api_key, body)
+            await self._wait_out_cut()
             await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
             return answer
 
@@ -164,19 +205,19 @@ class Network(FakeCluster):
         return answer
 
 
-class DeadLetters(contextlib.AbstractAsyncContextManager):
-    """Stands for a consumer's producer."""
+class DeadLetters:
+    """Stands for a consumer's ``LetterWriter``."""
 
-    def __init__(self, network: Network, **_: object) -> None:
+    def __init__(self, network: Network, _: str) -> None:
         self.world = network.world
 
-    async def send(self, _: str, value: bytes, *__: object, **___: object) -> None:
+    async def prepare(self, *_: object, **__: object) -> None: ...
+
+    async def write(self, _: str, where: TopicPartition, fetched: Any, *__: object, **___: object) -> None:
         await asyncio.sleep(self.world.random.uniform(0, 0.6))
-        self.world.worked.add(self.world.bad[value])
+        self.world.worked.add((where.partition, fetched.offset))
 
-    async def close(self, *_: object) -> None: ...
-
-    __aexit__ = close
+    async def close(self) -> None: ...
 
 
 def places_of(records: list[Any]) -> list[tuple[int, int]]:
@@ -199,6 +240,9 @@ class Program:
         self.transactional = bool(world.policy) and read != self.one_batch_ahead and self.random.random() < 0.3
         if self.transactional or read == self.one_batch_ahead:
             self.automatic = self.commits_in_callbacks = False
+        safe = {"safe": True} if world.trouble and self.random.random() < 0.7 else {}
+        if world.trouble and world.policy != "raise" and self.random.random() < 0.4:  # handler_world.py has that
+            read, self.transactional = self.in_handlers, False
         self.revocations = 0
         self.paused = False
         self.network = Network(world)
@@ -211,6 +255,7 @@ class Program:
             on_assigned=self.on_assigned,
             on_revoked=self.on_revoked,
             **PROTOCOLS[world.protocol],
+            **safe,
         )
         self.task = asyncio.create_task(self.run(read))
 
@@ -220,12 +265,15 @@ class Program:
     async def on_revoked(self, _: list[TopicPartition]) -> None:
         await self.take_time(self.world.slow_callbacks)
         if self.commits_in_callbacks:
-            await self.consumer.commit()
+            with contextlib.suppress(*self.world.refusals):
+                await self.consumer.commit()
         self.revocations += 1
 
     async def take_time(self, chance_of_slow: float) -> None:
         slow = not self.world.calm and self.random.random() < chance_of_slow
         await asyncio.sleep(SLOW_S if slow else self.random.uniform(0, 0.3))
+        if clock.now() < self.network.cut_until:
+            await asyncio.sleep(2.0)  # so that its fetched records outlast its session
 
     async def run(self, read: Any) -> None:
         with contextlib.suppress(ProgramError, ClosedError):
@@ -240,6 +288,20 @@ class Program:
     async def iterate(self) -> None:
         async for record in self.consumer:
             await self.work([record])
+
+    async def in_handlers(self) -> None:
+        """Without automatic commits, each handler commits."""
+
+        async def handle(record: Any) -> None:
+            self.check_new([record])
+            await self.take_time(0.05)
+            if not self.automatic:
+                with contextlib.suppress(*self.world.refusals):
+                    await self.consumer.commit()
+            self.world.worked.update(places_of([record]))
+            self.world.finished.update(places_of([record]))
+
+        await self.consumer.run(handle, concurrency=1)
 
     async def in_batches(self) -> None:
         async for batch in self.consumer.batches(max_records=3, max_wait=0.5):
@@ -275,7 +337,9 @@ class Program:
                 self.world.worked.update(places_of(earlier))
                 # A close by another task waits for earlier commits. The coordinator refuses one after the leave.
                 too_late = [UnknownMemberIdError] if self.consumer.closing.begun and self.network.left else []
-                with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError, *too_late):
+                with contextlib.suppress(
+                    IllegalGenerationError, RebalanceInProgressError, *too_late, *self.world.refusals
+                ):
                     await earlier.commit()
                     if self.revocations == then and not self.consumer.closing.begun:
                         self.world.check_committed(places_of(earlier), "their batch's commit")
@@ -297,7 +361,9 @@ class Program:
                 self.world.violated("a read has outlasted its timeout")
 
     def check_new(self, records: list[Any]) -> None:
-        if again := self.world.finished.intersection(places_of(records)):
+        if records:
+            self.network.check_session()
+        if self.world.trouble != "cut" and (again := self.world.finished.intersection(places_of(records))):
             self.world.violated(f"finished records are repeated: {sorted(again)}")
 
     async def process(self) -> None:
@@ -315,7 +381,7 @@ class Program:
             self.world.finished.update(places)
         self.world.worked.update(places)
         if self.world.policy and not self.consumer.closing.begun and self.random.random() < 0.2:
-            with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError):
+            with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError, *self.world.refusals):
                 await self.consumer.commit()
                 self.world.check_committed(places, "commit()")
 
@@ -357,12 +423,18 @@ class World(logging.Handler):
         self.worked: set[tuple[int, int]] = set()
         self.violations: list[str] = []
         self.calm = False
+        self.trouble = TROUBLES[seed % len(TROUBLES)] if type(self) is World else None
+        self.refusals = (IllegalGenerationError, UnknownMemberIdError) if self.trouble == "cut" else ()
 
     def violated(self, what: str) -> None:
         self.violations.append(f"{self.protocol}, at {clock.now():.2f} s: {what}")
 
     def emit(self, record: logging.LogRecord) -> None:
-        self.violated(f"a warning: {record.getMessage()}")
+        # Only seeds with a trouble have members with safe=True, whose ``run`` logs its dead letters.
+        if self.trouble and re.search("is now a dead letter|have become dead letters", record.getMessage()):
+            return
+        if self.trouble not in WARNINGS or not re.search(WARNINGS[self.trouble], record.getMessage()):
+            self.violated(f"a warning: {record.getMessage()}")
 
     def check_commits(self) -> None:
         for tp, end in self.log.committed.items():
@@ -374,7 +446,7 @@ class World(logging.Handler):
 
     def check_committed(self, places: Iterable[tuple[int, int]], after: str) -> None:
         ends = {tp.partition: end for tp, end in self.log.committed.items()}
-        if left := sorted(place for place in places if place[1] >= ends.get(place[0], 0)):
+        if self.trouble != "cut" and (left := sorted(place for place in places if place[1] >= ends.get(place[0], 0))):
             self.violated(f"finished records are not committed after {after}: {left}")
 
     def value(self, partition: int, offset: int) -> bytes:
@@ -385,6 +457,17 @@ class World(logging.Handler):
             self.worked.add((partition, offset))
         return value
 
+    async def make_outage(self, alive: list[Program]) -> None:
+        self.calm = self.trouble == "standstill"  # a program that ends in it could not commit
+        await asyncio.gather(*[program.consumer.close() for program in alive if program.consumer.closing.begun])
+        duration_s = self.random.uniform(0.8, 2.5) * SESSION_MS / 1000
+        if self.trouble == "cut":
+            self.random.choice(alive).network.cut_until = clock.now() + duration_s
+        else:
+            self.coordinator.stand_still(duration_s)
+        await asyncio.sleep(duration_s + 1.0)
+        self.calm = False
+
     async def run(self) -> None:
         self.coordinator.tick()
         programs, closers = [Program(self)], []
@@ -393,6 +476,9 @@ class World(logging.Handler):
                 self.log.write("a", partition, [self.value(partition, offset), self.value(partition, offset + 1)])
             await asyncio.sleep(self.random.uniform(0, self.random.choice([0.5, 6.0])))
             alive = [program for program in programs if not program.task.done()]
+            if alive and self.trouble in ("cut", "standstill") and self.random.random() < 0.3:
+                await self.make_outage(alive)
+                continue
             act = self.random.choice(["join", "join", "cancel", "close"]) if alive else "join"
             if act == "join":
                 programs.append(Program(self))
@@ -426,9 +512,12 @@ def run_seed(seed: int, kind: type[World] = World) -> None:
         mock.patch.object(positions, "DEFERRED_RECORDS_MIN", 1 if seed % 7 < 4 else 16),
         mock.patch.object(handout, "RUN", 1 + seed % 3),
         mock.patch.object(joining, "uuid", ids),
-        mock.patch.object(subscriber, "Producer", DeadLetters),
+        mock.patch.object(subscriber, "LetterWriter", DeadLetters),
         mock.patch.object(logger, "handlers", [world]),
+        contextlib.ExitStack() as stack,
     ):
+        stack.callback(logging.disable, logging.root.manager.disable)
+        logging.disable(logging.INFO)  # the judge reads the warnings, which a fixture of pytest silences
         try:
             runner.run(world.run())
         except Exception as error:

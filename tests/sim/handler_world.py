@@ -5,6 +5,7 @@ seeds handlers also fail, hang or take long, members are cancelled or lose sessi
 
 The judge allows no commit past an unfinished record, no record before the previous one of its key has finished, and no
 overlap of one key's handlers unless one of two members has lost its session. Without faults nothing may be repeated.
+retry_world.py has the consumers with ``safe=True``.
 
     python -m tests.sim.handler_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
 """
@@ -36,7 +37,7 @@ KEYS = [b"hot", b"hot", b"hot", b"b", b"c", None]
 WINDOWS = [(4, 1), (8, 2), (2000, 100), (6, 3), (2000, 3), (3, 2), (12, 5), (2000, 1), (5, 5), (9, 1), (2, 1)]
 LIMIT_S, OUTAGE_S = 30.0, 10.0
 FAULTS = ["slow", "fail", "hang", "cancel", "outage", "retention"]
-REMOVED = "lost its partitions|will be read again|was closed, and"
+REMOVED = "lost its partitions|will be read again|was closed, and|hands out no records"
 # The warnings that each fault explains.
 WARNINGS = {
     "slow": "holds up its partition",
@@ -197,6 +198,7 @@ class HandlerWorld(World):
 
     def check_start(self, attempt: Attempt) -> None:
         program, place = attempt.program, attempt.place
+        program.line.check_session()
         for other in self.attempts:
             same_key = attempt.key is not None and (other.place[0], other.key) == (place[0], attempt.key)
             is_excused = other.program is not program and (other.is_cut_off or attempt.is_cut_off)

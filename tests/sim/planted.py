@@ -29,6 +29,7 @@ from tests.sim import test_scenarios_hangs as silent
 from tests.sim import test_scenarios_isr as isr
 from tests.sim import test_scenarios_logs as logs
 from tests.sim import test_scenarios_mirrors as moves
+from tests.sim import test_scenarios_moves as handovers
 from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
 from tests.sim import test_scenarios_settings as files
@@ -67,6 +68,7 @@ HANGS = partial(live, first=12, step=cluster_world.HANGS)
 FIREWALLS = partial(live, first=10, step=cluster_world.FIREWALLS)
 GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
 COMPACTED = partial(live, first=18, step=cluster_world.COMPACTED)
+PLANNED = partial(live, first=26, step=cluster_world.PLANNED)
 STARVES = partial(live, first=52, step=cluster_world.STARVES)
 
 
@@ -176,6 +178,10 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     silent.test_a_leader_whose_disk_hangs_is_replaced_and_returns_with_its_disk: [
         Plant(hangs.silent_disk_ignored, "silent peer: .* takes no records", HANGS),
+    ],
+    handovers.test_an_election_keeps_the_last_records_of_the_old_leader: [
+        Plant(cluster.no_handover, "H1: .* acks=1", PLANNED),
+        Plant(cluster.resigns_at_once, "H1: .* acks=1", PLANNED),
     ],
     raft.test_a_voter_remembers_its_vote_after_a_crash: [
         Plant(cluster.vote_not_persisted, "votes for . and .", RAFT),

@@ -4,8 +4,12 @@
     python -m tests.sim.reader_world --start SEED --seeds 1 --trace
 
 A seed is one reader. The real watch and verdicts judge it, and the generated rules raise its alerts. The simulation
-knows the truth: a healthy reader must raise no alert, and a failing one must raise one before it loses a record.
-No alert may end and fire again because of a restart.
+knows the truth:
+
+- A healthy reader has no error and no alert, but in a partition's first two long waits for a commit.
+- A failing one raises an alert before it loses a record. The warning lasts until the loss, or until the danger is over.
+- No alert ends and fires again because of a restart.
+- The findings and alerts of a forgotten reader last for their time, and then end.
 """
 
 from __future__ import annotations
@@ -18,10 +22,14 @@ from collections import Counter
 from collections.abc import Iterator
 
 from .readers.lives import LIVES, Life
-from .readers.reader import MINUTE, Reader
+from .readers.reader import FOREVER, HOUR, MINUTE, Reader
 
 # A warning must leave this time to act.
 NOTICE_S = 2 * MINUTE
+# A trend needs this time to follow a new pace.
+TREND_S = 25 * MINUTE
+# What a reader may show that has truly not committed for an unusual time.
+STANDSTILL = {"stuck", "no_progress", "at_risk", "LogeionGroupStuck"}
 
 
 def get_life(seed: int) -> Life:
@@ -36,23 +44,57 @@ def run_seed(seed: int, *, trace: bool = False) -> Reader:
     return reader
 
 
+def _list_false_alarms(reader: Reader, until: float) -> Iterator[str]:
+    firing: set[str] = set()
+    for look in reader.looks:
+        wrong = (look.errors | (look.alerts - firing)) - (STANDSTILL if look.is_excused else set())
+        if wrong and look.at < until:
+            yield f"false alarm: {min(wrong)} at {look.at:.0f} s"
+        firing = look.alerts
+
+
+def _list_early_ends(reader: Reader) -> Iterator[str]:
+    """Once its alert has fired, the finding ``at_risk`` stays. Only a new coordinator needs time to find it again."""
+    end = min(reader.lost_at or FOREVER, reader.safe_at)
+    looks = [look for look in reader.looks if look.at < end < FOREVER]
+    if looks and not looks[-1].alerts:
+        yield f"no alert fires any more at {end:.0f} s, while the danger lasts"
+    was_warned = False
+    for look in looks:
+        was_warned |= any(name.endswith("AtRisk") for name in look.alerts)
+        if (was_warned or look is looks[-1]) and "at_risk" not in look.kinds and not look.is_settling:
+            yield f"the warning has ended at {look.at:.0f} s, but the danger lasts until {end:.0f} s"
+    for look in reader.looks if reader.retired_at < FOREVER else ():
+        if end + HOUR < look.at < 0.98 * reader.retired_at and not (look.is_settling or (look.errors and look.alerts)):
+            yield f"the findings have ended at {look.at:.0f} s, and not at {reader.retired_at:.0f} s"
+
+
+def _list_late_ends(reader: Reader) -> Iterator[str]:
+    for look in reader.looks:
+        if look.at > reader.safe_at + TREND_S and "at_risk" in look.kinds:
+            yield f"the warning lasts at {look.at:.0f} s, but the danger was over at {reader.safe_at:.0f} s"
+        if look.at > 1.02 * reader.retired_at and (left := look.kinds | look.alerts):
+            yield f"{min(left)} lasts at {look.at:.0f} s, but should have ended at {reader.retired_at:.0f} s"
+
+
 def _list_faults(life: Life, reader: Reader) -> Iterator[str]:
-    fired, lost_at = reader.alerts.fired, reader.lost_at
-    if fired and (life.is_healthy or fired[0][0] < reader.healthy_until):
-        yield f"false alarm: {fired[0][1]} fires at {fired[0][0]:.0f} s"
+    yield from _list_false_alarms(reader, FOREVER if life.is_healthy else reader.healthy_until)
     if life.is_healthy:
         return
+    fired, lost_at = reader.alerts.fired, reader.lost_at
     if lost_at is not None and not (fired and fired[0][0] <= lost_at - NOTICE_S):
         yield f"no warning before the loss at {lost_at:.0f} s"
-    if not fired:
+    if not any(look.alerts for look in reader.looks if look.at >= reader.healthy_until):
         yield "no alert fires"
+    yield from _list_early_ends(reader)
+    yield from _list_late_ends(reader)
     for ended_at, name in reader.alerts.repeated:
         if any(0 <= ended_at - at <= 6 * MINUTE for at in reader.restarts):
             yield f"{name} ends at {ended_at:.0f} s because its coordinator was lost, and fires again"
 
 
 def find_violation(seed: int, reader: Reader) -> str | None:
-    """The first thing that the alerts have got wrong."""
+    """The first thing that the findings or the alerts have got wrong."""
     life = get_life(seed)
     fault = next(_list_faults(life, reader), None)
     return fault and f"seed {seed}, {life.tell.__name__} ({life.kind}): {fault}"

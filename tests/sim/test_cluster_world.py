@@ -30,7 +30,7 @@ MORE_OF_VOTERS = 32
 FURTHER_MAX = 512
 # What it takes more than a fault to come to.
 RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
-FAULTS = 81
+FAULTS = 83
 
 
 @pytest.mark.second_tier

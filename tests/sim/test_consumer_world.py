@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import math
 
 import pytest
 
 from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer.controls import Controls
+from logeion.client.consumer.life import Life
 from logeion.client.consumer.member import Member
 from logeion.client.progress import ReadProgress
 from logeion.wire.errors import UnknownMemberIdError
@@ -66,6 +68,12 @@ PLANTED = BESIDE_BAD_RECORDS | {
         "lost|repeated",
     ),
     "no commit in a rebalance": (Member, "_commit_on_close", commit_only_if_stable, "are (repeated|not committed)"),
+    "a session never runs out": (
+        Life,
+        "set_session_end",
+        lambda life, _, set_end=Life.set_session_end: set_end(life, math.inf),
+        "after the coordinator has removed it",
+    ),
     "a rebalance ends a pause": (Controls, "is_paused", lambda *_: False, "a paused consumer"),
 }
 

@@ -27,11 +27,13 @@ def test_clients_of_gateways_are_told_the_truth_and_come_to_their_end() -> None:
     assert counts["acks=-1"] > 200 * dozens and counts["fetch 0"] > 200 * dozens and counts["latest"] > 20 * dozens
 
 
-def test_only_two_classes_of_seeds_have_gateways() -> None:
+def test_only_three_classes_of_seeds_have_gateways() -> None:
     drawn = {seed: ClusterWorld(seed).settings for seed in range(64)}
     with_gateways = {seed for seed, settings in drawn.items() if settings.gateways}
     with_groups = {seed for seed, settings in drawn.items() if settings.groups}
-    assert {seed % GATEWAYS for seed in with_gateways - with_groups} == {FIRST}
+    with_moves = {seed for seed, settings in drawn.items() if settings.planned_moves}
+    assert {seed % GATEWAYS for seed in with_gateways - with_groups - with_moves} == {FIRST}
+    assert with_moves == {26, 58}
     assert {seed % GROUPS for seed in with_groups} == {11} and with_groups < with_gateways
 
 

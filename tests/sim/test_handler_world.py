@@ -5,13 +5,16 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from logeion.client.consumer import dispatcher
+from logeion.client.consumer import dispatcher, mailboxes
 from logeion.client.consumer.dispatcher import Dispatcher
 from logeion.client.consumer.mailboxes import Mailboxes
+from logeion.client.consumer.retries import Retries
+from tests.sim import retry_world
 from tests.sim.handler_world import run_seed
 from tests.sim.world.engine import Violated
 
 ADD, FINISH = Mailboxes.add, Mailboxes.finish
+WAIT, ON_FAILURE = Mailboxes.wait_for_retry, Retries.on_failure
 
 
 def test_no_seed_skips_a_record_or_overlaps_the_handlers_of_a_key():
@@ -49,3 +52,52 @@ def test_a_planted_bug_is_found(bug, monkeypatch):
     with pytest.raises(Violated, match=symptom):
         for seed in range(100):
             run_seed(seed)
+
+
+@pytest.mark.second_tier
+def test_with_safe_each_bad_record_and_no_good_one_becomes_a_letter():
+    for seed in range(30):
+        retry_world.run_seed(seed)
+
+
+def test_the_repeats_behind_a_waiting_record_may_spread_over_two_successors():
+    retry_world.run_seed(1886)
+
+
+def wait_as_if_finished(boxes, entry, **options):
+    entry.window.progress.mark_finished(entry.offset + 1)
+    WAIT(boxes, entry, **options)
+
+
+def count_each_failure(rule, entry, *times, **options):
+    if entry in rule.failing and rule.failing[entry].calls == 2:
+        return True
+    return ON_FAILURE(rule, entry, *times, **options)
+
+
+PLANTED_WITH_SAFE = {
+    "a commit passes a waiting record": (Mailboxes, "wait_for_retry", wait_as_if_finished, "unfinished records"),
+    "attempts count in an outage": (Retries, "on_failure", count_each_failure, "good record"),
+    "no share of failures is an outage": (Retries, "is_outage", False, "good records|retries in an outage"),
+    "no record passes a full window": (Mailboxes, "admit_probes", lambda _: False, "stay unfinished"),
+    "a busy key leaves any number of holes": (mailboxes, "HOLES_S", 1e6, "is repeated"),
+}
+# The seeds that can show the rarer bugs.
+SUITS = {
+    "no share of failures is an outage": lambda world: world.outage_s == 40 and world.rate > 1,
+    "no record passes a full window": lambda world: world.backlog and world.shares["bad"],
+    "a busy key leaves any number of holes": lambda world: (
+        world.backlog > 400 and world.call_s > 0.1 and world.acts[:1] == ["deploy"] and not world.shares["bad"]
+    ),
+}
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("bug", PLANTED_WITH_SAFE)
+def test_a_planted_bug_of_retries_is_found(bug, monkeypatch):
+    owner, name, planted, symptom = PLANTED_WITH_SAFE[bug]
+    monkeypatch.setattr(owner, name, planted)
+    with pytest.raises(Violated, match=symptom):
+        for seed in range(5000):
+            if SUITS.get(bug, bool)(retry_world.RetryWorld(seed)):
+                retry_world.run_seed(seed)

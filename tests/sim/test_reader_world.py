@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from logeion.progress import facts, verdict
+from logeion.progress import facts, habits, harm, verdict
 from tests.sim.reader_world import find_violation, run_seed
 from tests.sim.readers import lives
 from tests.sim.readers.lives import LIVES
@@ -40,3 +40,24 @@ def test_it_finds_a_lag_that_counts_transaction_markers(monkeypatch):
     real = facts.Bounds.lag
     monkeypatch.setattr(facts.Bounds, "lag", lambda log, offset: real(replace(log, trailing=0), offset))
     assert "false alarm" in next(judge(seeds_of(lives.a_lag_of_only_transaction_markers)))
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "life", "fault"),
+    [
+        (harm, "AHEAD_MIN_MS", 3_600_000, lives.an_old_burst_that_cannot_be_finished, "the warning has ended"),
+        (habits.LongWaits, "add", lambda *_: None, lives.a_sink_with_a_quiet_partition, "false alarm"),
+        (habits, "RETIRED_S", 10**9, lives.a_forgotten_reader, "should have ended"),
+        (
+            habits.Presence,
+            "is_retired",
+            lambda *args: args[-1] > 10**6,
+            lives.a_forgotten_reader,
+            "ended at",
+        ),
+    ],
+)
+def test_it_finds_findings_that_end_too_early_or_last_too_long(monkeypatch, owner, name, bug, life, fault):
+    monkeypatch.setattr(owner, name, bug)
+    assert any(fault in violation for violation in judge(seeds_of(life)))

@@ -133,6 +133,16 @@ def test_a_follower_that_can_connect_to_nobody_moves_no_leader(settings: dict[st
     assert stage.leader() is leader and stage.controller() is controller
 
 
+def test_a_node_that_is_cut_off_does_not_blame_the_others() -> None:
+    """Its metadata still shows them as running, but the quorum does not answer it either."""
+    stage = Stage(nodes=4, **DEFAULT_TIMEOUTS)
+    stage.isolate(4)
+    for _ in range(20):
+        stage.pause(FOUND_S / 10)
+        assert not problems(stage, 4)
+    stage.calm()
+
+
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 7)])
 def test_no_leader_moves_while_no_node_takes_new_connections(seed: int, nodes: int) -> None:
     """As when DNS fails, or all certificates expire. The connections that are open still serve."""

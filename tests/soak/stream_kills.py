@@ -22,6 +22,7 @@ import confluent_kafka
 import msgspec
 
 import logeion
+from logeion.client.letter_headers import CLIENT_PREFIX
 from logeion.client.partitioner import by_murmur2
 from logeion.streams.state.store import Store
 from tests.harness.cluster import Cluster, running_cluster
@@ -308,6 +309,12 @@ def _compared(table: str, value: bytes | None) -> Any:
     return msgspec.json.decode(value, type=stream_instance.Account) if value and "-accounts-" in table else value
 
 
+def _without_name(headers: Any, name: str) -> Any:
+    """A dead letter names its processor, and the two runs have different names. Any other name stays a difference."""
+    own = (f"{CLIENT_PREFIX}group", name.encode())
+    return headers and [(own[0], b"its own name") if header == own else header for header in headers]
+
+
 def topics_of(cluster: Cluster, name: str) -> Contents:
     """The committed records of each partition of the outputs, and the last row of each key in the changelogs."""
     outputs, found = [f"{name}-{output}" for output in OUTPUTS], defaultdict(list)
@@ -321,7 +328,8 @@ def topics_of(cluster: Cluster, name: str) -> Contents:
             for record in consumer.consume(10_000, 0.1):
                 if record.error() is None:
                     by_clock = record.topic().endswith(("-late", "-dead"))  # a header has their own timestamp
-                    row = record.key(), record.value(), record.headers(), None if by_clock else record.timestamp()[1]
+                    headers = _without_name(record.headers(), name)
+                    row = record.key(), record.value(), headers, None if by_clock else record.timestamp()[1]
                     found[record.topic(), record.partition()].append(row)
                 elif record.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
                     left.discard((record.topic(), record.partition()))

@@ -20,7 +20,9 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("commit", ["243cca4", "a7d2373", "c6cf3d73", "c1e7f95c", "302745f6", "a1b0f48c", "52b955ff"])
+@pytest.mark.parametrize(
+    "commit", ["243cca4", "a7d2373", "c6cf3d73", "c1e7f95c", "302745f6", "a1b0f48c", "52b955ff", "bfd45211"]
+)
 def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str, wheel: Path) -> None:
     require_commit(commit)
     # The command's rate takes both cores, and other tests run beside this one.

@@ -50,9 +50,8 @@ def test_findings_come_first_stay_text_and_leave_room_for_the_rest():
     name = "-x\x1b[2J; rm"
     row = {"kind": "stuck", "level": "error", "name": name, "title": name, "detail": name * 20}
     rows = [row | {"command": ["group", "describe", "--", name]}] * 30
-    full = OVERVIEW | {"nodes": [{"node": 2, "state": "running", "disk_full": True}]}
-    text = shown(Top(["-b", "h:1"]), 0, {"t": 1}, overview=full, attention={"rows": rows, "total": 40})
-    assert text.startswith("NEEDS ATTENTION (2 of 41); `logeion top --once -b h:1` has more\n! The disk of node 2 is")
+    text = shown(Top(["-b", "h:1"]), 0, {"t": 1}, attention={"rows": rows, "total": 40})
+    assert text.startswith("NEEDS ATTENTION (1 of 40); `logeion top --once -b h:1` has more\n! -x")
     assert "next: logeion group describe -b h:1 -- '-x\\x1b[2J; rm'" in text and "\x1b" not in text
     assert "TOPIC" in text and text.count("\n") < 20
 
@@ -60,6 +59,15 @@ def test_findings_come_first_stay_text_and_leave_room_for_the_rest():
 def test_only_the_nodes_are_called_healthy_just_after_a_coordinators_move():
     for settling, headline in ((False, "healthy:"), (True, "nodes healthy:")):
         assert shown(Top(), 0, {}, attention={"rows": [], "total": 0, "settling": settling}).startswith(headline)
+
+
+def test_the_headline_follows_the_nodes_state_and_counts_what_is_muted():
+    row = {"kind": "slow_disk", "level": "warning", "name": "1", "title": "T", "detail": "", "command": []}
+    unhealthy, calm = OVERVIEW | {"healthy": False}, {"rows": [], "total": 0, "muted": 2}
+    assert shown(Top(), 0, {}, overview=unhealthy).startswith("unhealthy:"), "an older node tells no state"
+    muted = shown(Top(), 0, {}, overview=unhealthy | {"state": ""}, attention=calm)
+    assert re.match("healthy: .*, 2 muted findings", muted)
+    assert "\nneeds attention: " in shown(Top(), 0, {}, attention={"rows": [row], "total": 1})
 
 
 def test_with_25_findings_the_first_keep_their_causes_and_the_others_are_named():

@@ -115,7 +115,7 @@ def test_sizes_and_a_failing_store_are_shown_and_the_process_runs_only_while_it_
         shows("problems", [1, 1])
         said = run("cluster", "health")
         assert said.startswith("unhealthy") and said.count(f"{size:,} bytes to upload") == 2 and str(store) in said
-        assert "tiered storage fails" in run("top", "--interval", "0.5s")
+        assert "! Tiered storage fails on node" in run("top", "--interval", "0.5s")
         with chromium() as browser, watched(browser, f"http://{cluster.admin(1)}") as page:
             page.goto("/")
             expect(page.locator("#page")).to_contain_text(f"{size:,} bytes to upload")

@@ -113,6 +113,15 @@ def test_the_log_has_few_lines_of_a_storm_and_the_events_have_all() -> None:
     assert not chronicle.list_events(m.ListEvents(), own=True), "an older node would show them without a check"
 
 
+def test_only_a_member_that_is_old_enough_may_have_missed_its_poll() -> None:
+    lines, now = list[Event](), Mock(return_value=0)
+    chronicle = Chronicle(1, now, lines.append)
+    for at_ms, cause, member in [(0, "joined", "a"), (6000, "joined", "ab"), *((6500, "left", x) for x in ("ab", "a"))]:
+        now.return_value = at_ms
+        chronicle.record_rebalance(make_cause(cause=cause, member_id=member, timeout_ms=6000))
+    assert lines[2].text.endswith("has left") and "has not polled for 6000 ms" in lines[3].text
+
+
 def test_a_restricted_user_learns_no_topic_from_a_rebalance() -> None:
     monitor = Mock(chronicle=Chronicle(1, lambda: 0, Mock()), peers=Mock(other_unfenced_nodes=list))
     for topics in (["open"], ["open", "wages"], None):

@@ -25,6 +25,7 @@ from logeion.actors.storage import state_log
 from logeion.actors.storage.state_log import StateWriter
 from logeion.wire.batch import read_header
 from logeion.wire.errors import (
+    CoordinatorLoadInProgressError,
     CoordinatorNotAvailableError,
     InvalidTxnStateError,
     KafkaStorageError,
@@ -195,6 +196,14 @@ async def test_a_doubt_ends_without_a_fetch(monkeypatch: pytest.MonkeyPatch) -> 
         await asyncio.sleep(0.001)
     lanes.index.call.call_args.kwargs["on_reply"](OffsetsFetched(offsets=at(2)))
     assert service.machine.offsets.fetch(None, stable=True) == at(2)
+
+
+def test_a_question_of_the_index_is_refused_while_the_group_is_loaded() -> None:
+    shell, index = object.__new__(CoordinatorShell), Mock()
+    shell.service = None
+    shell.dispatch(index, 7, m.DescribeGroup(group="g"))
+    request, answer = index.reply.call_args.args
+    assert (request, answer.code) == (7, CoordinatorLoadInProgressError.code)
 
 
 @pytest.mark.asyncio

@@ -13,6 +13,7 @@ from typing import Any
 from logeion.actors import messages as m
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache
 from logeion.actors.gateway.groups.routing import Groups
+from logeion.actors.gateway.port.refused_clients import RefusedClients
 from logeion.actors.gateway.transactions.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions.routing import Transactions
 from logeion.actors.lanes.lane import RefusedError
@@ -57,7 +58,12 @@ class Client:
     local = ("127.0.0.1", 9092)
     peer = ("127.0.0.1", 50000)
     client_id = "a client"
+    principal = "User:ANONYMOUS"
     is_librdkafka = False
+
+    def __init__(self, cluster: Any = None) -> None:
+        self.cluster, self.missing_topics = cluster, {}
+        self.clients = SimpleNamespace(refused=RefusedClients(time.monotonic))
 
 
 class Certain:
@@ -96,6 +102,9 @@ class World:
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
         return asyncio.get_running_loop()
+
+    def tell_node(self, message: m.Message) -> None:
+        m.encode(message)
 
     def spawn(self, work):
         return self.loop.create_task(work)
@@ -160,7 +169,7 @@ class World:
         """A client's request through codec and handler: our decoder's answer and kio's."""
         header, decoded = received(key, version, request)
         parts = [getattr(self, name) for name in list(inspect.signature(handler).parameters)[:-2]]
-        return answered(header, await handler(*parts, SimpleNamespace(connection=Client(), header=header), decoded))
+        return answered(header, await handler(*parts, SimpleNamespace(connection=Client(self), header=header), decoded))
 
 
 def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any:

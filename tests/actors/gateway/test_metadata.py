@@ -9,12 +9,12 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.gateway.admin.metadata_cache import ENTRIES, MetadataCache
 from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, handle_metadata
-from logeion.actors.metadata.image import BrokerChanged, TopicCreated
+from logeion.actors.metadata.image import BrokerChanged, FeatureLevelSet, MetadataImage, TopicCreated
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.sections import TopicsSection
 from logeion.wire import apis
 from logeion.wire.codec import RequestHeader, encode_response
-from tests.actors.gateway.gateway_world import ORDERS, World, partition
+from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
 from tests.harness.error_codes import Code
 
 
@@ -153,6 +153,28 @@ def test_a_topic_is_created_when_it_is_first_named(version: int) -> None:
         ("a b", Code.INVALID_TOPIC_EXCEPTION, 0),
     ]
     assert len(asked) == 1 and world.applied_waits == [77]
+
+
+@pytest.mark.parametrize("version", [0, 13])
+def test_a_topic_of_coordinators_is_created_as_an_internal_one_when_it_is_first_named(version: int) -> None:
+    world, asked = World(), list[m.CreateTopics]()
+    world.image = MetadataImage(world.config.topic_defaults(), 1)
+    world.image.apply_all([*RECORDS[:5], FeatureLevelSet(name="transaction.version", level=2)])
+
+    def controller(message: m.CreateTopics) -> m.Message:
+        asked.append(message)
+        name, topic_id = message.topics[0].name, f"{len(asked):032x}"
+        world.image.apply_all([TopicCreated(topic_id=topic_id, name=name, internal=True), partition(topic_id, 0)])
+        return m.TopicsChanged(results=[m.TopicResult(name=name, topic_id=topic_id)], committed=77)
+
+    world.controller = controller
+    names = ("__consumer_offsets", "__transaction_state", "__share_group_state")
+    ours, _ = ask(world, version, named(*names, allow_auto_topic_creation=True))
+    assert [topic.error_code for topic in ours.topics] == [0, 0, Code.UNKNOWN_TOPIC_OR_PARTITION]
+    assert [(message.internal, message.topics[0].partitions) for message in asked] == [
+        (True, world.config.groups.offsets_partitions),
+        (True, world.config.transactions.state_partitions),
+    ]
 
 
 def test_nothing_is_created_where_the_client_or_the_node_does_not_want_it() -> None:

@@ -74,7 +74,7 @@ def test_no_turn_has_a_line_for_each_element(
             raise NotCoordinatorError
 
         gateway.groups.local_partition_for = gateway.groups.list_local_groups = elsewhere
-        client, header = Client(), RequestHeader(api.key, version_of(api), 1, "c", 0)
+        client, header = Client(gateway.cluster), RequestHeader(api.key, version_of(api), 1, "c", 0)
         client.rights = Permissions(gateway.cluster.access, "User:u", client.peer[0])
         exchange = SimpleNamespace(connection=client, header=header)
         return await longest_turn(gateway.clients.handlers[api.key](exchange, filled(api, path, ELEMENTS)))

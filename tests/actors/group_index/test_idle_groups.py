@@ -18,6 +18,7 @@ from logeion.actors.coordinator.records import (
     OffsetKey,
     OffsetValue,
     ShareValue,
+    Tenure,
     encode,
 )
 from logeion.actors.coordinator.step import Now
@@ -26,6 +27,7 @@ from logeion.actors.group_index import group_table, idle_groups
 from logeion.actors.group_index import index as index_module
 from logeion.actors.group_index.idle_groups import Survey, max_idle_groups
 from logeion.actors.group_index.index import GroupIndex
+from logeion.actors.group_index.watch import Facts
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
@@ -37,6 +39,7 @@ from logeion.wire.markers import build_txn_marker_batch
 from logeion.wire.receipts import receipt_group_name
 from logeion.wire.records import build_batch
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
+from tests.actors.gateway.gateway_world import ORDERS, World
 from tests.actors.group_index.test_index import NOW, indexed, list_all
 from tests.harness.stored_groups import DAY_MS, batch_of, group_records
 
@@ -150,6 +153,34 @@ def test_metrics_get_few_unused_groups_and_each_group_that_returns(monkeypatch: 
     page = finish(index.list_group_offsets(ListPositions(), 0))
     assert [group.group for group in page.groups] == ["run-1", "run-10", "run-2", "run-8", "service"]
     assert page.left_out == 2
+
+
+def test_a_new_index_watches_the_regular_groups_that_are_away_for_over_a_week() -> None:
+    index, left_ms = indexed(), NOW.wall_ms - 10 * DAY_MS
+    add(index, "job", 10, runs=3)
+    add(index, "recent", 1)
+    for group, run_ms in (("trial", 60_000), ("service", DAY_MS)):
+        add(index, group, 10, runs=0)
+        tenure = Tenure(left_ms - run_ms, left_ms)
+        head = ClassicValue(generation=2, protocol_type="consumer", time_ms=left_ms, tenure=tenure)
+        index.apply_record(Stored(*encode(GroupRecord(GroupKey(group), head))))
+    finish(index.watch_stored_groups(list(index.groups), NOW.wall_ms))
+    finish(index.watch_groups_that_may_return())
+    assert sorted(index.watch.groups) == ["job", "recent", "service"]
+
+
+@pytest.mark.parametrize(("days", "retention_ms", "is_listed"), [(9, 7 * DAY_MS, True), (9, -1, False), (15, 1, False)])
+def test_metrics_keep_an_idle_group_while_it_has_records_at_stake(monkeypatch, days, retention_ms, is_listed) -> None:
+    monkeypatch.setattr(idle_groups, "LISTED_IDLE", 0)
+    index = indexed()
+    for record in group_records("job", "orders", ORDERS, NOW.wall_ms - days * DAY_MS, runs=3, offsets=1):
+        index.apply_record(record)
+    survey_and_find_due(index)
+    index.watch.watch_group("job", is_stored=True)
+    log = m.LogEnds(ORDERS, 0, 0, 50, retention_ms=retention_ms)
+    index.watch.begin_sample(Facts(NOW.wall_ms, {(ORDERS, 0): log}), 0)
+    finish(index.watch.sample_progress(["job"], World().image, 0))
+    assert bool(finish(index.list_group_offsets(ListPositions(), 0)).groups) == is_listed
 
 
 @pytest.mark.second_tier

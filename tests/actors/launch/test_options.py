@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.launch.claim import META, NODES, StartError
+from logeion.actors.launch.claim import StartError
 from logeion.actors.launch.options import Options, check_directory_layout, count_nodes_in_directory
+from logeion.actors.launch.own_files import META, NODES
 from logeion.cli.main import cli as root
 
 

@@ -39,8 +39,8 @@ def test_a_row_is_free_and_has_none_of_the_others() -> None:
     for _ in range(20):
         other = ports.reserve_consecutive_ports([ADDRESS], 0, 2, set(row), "--admin-port")
         assert not set(other) & set(row)
-    with socket.socket() as sock:
-        sock.bind((ADDRESS, row[0]))
+    # With SO_REUSEADDR, as a node listens: a free port may still have connections in TIME_WAIT.
+    socket.create_server((ADDRESS, row[0])).close()
 
 
 def test_what_one_command_has_chosen_another_does_not(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,6 +23,7 @@ from logeion.actors.metadata.image import MetadataImage, MetadataRecord
 from logeion.actors.node.machine import events, machine
 from logeion.actors.node.machine.pings import LOOK_S
 from logeion.actors.node.machine.workers import Workers
+from logeion.actors.storage.planned_moves import HANDED_OVER
 
 GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=1, pid=9)
 
@@ -358,6 +359,15 @@ class Host:
             change = m.StateChanged(state=state, cause=cause, code=code, epoch=process.epoch)
             self.step(events.Reported(actor=actor, incarnation=process.incarnation, change=change))
 
+    def hand_over(self) -> bool:
+        """The actors that were told of a planned move have done their part. Returns whether there were any."""
+        actors = self.node.state.actors.values()
+        told = [each.name for each in actors if each.hands_over and each.state != "stopping"]
+        told = [actor for actor in told if actor in self.processes]
+        for actor in told:
+            self.run(actor, HANDED_OVER)
+        return bool(told)
+
     def run_fixed(self, actor: str, incarnation: int) -> None:
         """A gateway or the controller says that it runs."""
         self.step(events.Reported(actor=actor, incarnation=incarnation, change=m.StateChanged(state="running")))
@@ -380,6 +390,8 @@ class Host:
                 for actor in set(self.processes) - before:
                     self.greet(actor)
                     self.run(actor)
+            elif self.node.replicas.handovers.deadline is not None and self.hand_over():
+                continue
             elif self.removing:
                 self.remove()
             elif self.registering:

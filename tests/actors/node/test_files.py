@@ -77,6 +77,11 @@ def test_a_deleted_partition_is_put_aside_and_removed(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+def test_a_users_folder_with_the_suffix_of_a_deleted_partition_is_left_alone(tmp_path: Path) -> None:
+    (tmp_path / "photos-2026.deleted").mkdir()
+    assert not directories.list_pending_deletions(tmp_path)
+
+
 def test_the_directory_of_a_new_topic_of_that_name_is_left_alone(tmp_path: Path) -> None:
     path = partition(tmp_path, "orders-0", TWO)
     assert directories.rename_partition_dir_aside(tmp_path, "orders", ONE, 0) is None

@@ -9,6 +9,7 @@ from logeion.actors.kinds import BY_NODE
 from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.node.machine.adoption import KILLED_S, START_S
 from logeion.actors.node.machine.events import Parted, Stale, Stop, Stray
+from logeion.actors.storage.planned_moves import HANDOVER_S
 
 from .host_world import Host
 
@@ -61,6 +62,8 @@ def test_a_follower_that_is_elected_makes_way_before_the_leader_starts(host: Hos
     orders(host, [2, 1])
     host.elect("orders", 1)
     host.catch_up()
+    assert not host.to_supervisor and host.tells[-1].message.leader == 1, "it first fetches from the old leader"
+    host.hand_over()
     [stop] = host.to_supervisor
     assert isinstance(stop, Stop) and stop.force and stop.actor == FOLLOWER
     host.supervise()
@@ -75,6 +78,7 @@ def test_a_leader_that_is_voted_out_is_asked_to_end_then_killed_then_followed(ho
     orders(host, [1, 2])
     host.elect("orders", 2)
     host.catch_up()
+    host.hand_over()
     stop = host.to_supervisor.popleft()
     assert isinstance(stop, Stop) and not stop.force and stop.actor == LEADER
     host.elapse(0.25)
@@ -82,6 +86,33 @@ def test_a_leader_that_is_voted_out_is_asked_to_end_then_killed_then_followed(ho
     assert isinstance(stop, Stop) and stop.force
     host.settle()
     assert list(host.processes) == [FOLLOWER]
+
+
+@pytest.mark.parametrize(("replicas", "actor"), [([1, 2], LEADER), ([2, 1], FOLLOWER)])
+def test_a_handover_that_does_not_end_is_cut_short(host: Host, replicas: list[int], actor: str) -> None:
+    orders(host, replicas)
+    host.elect("orders", replicas[1])
+    host.catch_up()
+    host.elapse(HANDOVER_S - 0.01)
+    assert not host.to_supervisor
+    host.elapse(0.02)
+    assert [stop.actor for stop in host.to_supervisor] == [actor]
+
+
+def test_the_successor_of_a_fenced_leader_waits_for_nothing(host: Host) -> None:
+    orders(host, [2, 1])
+    host.fence(2)
+    host.catch_up()
+    assert [stop.actor for stop in host.to_supervisor] == [FOLLOWER]
+
+
+def test_a_successor_that_is_replaced_in_its_handover_starts_again_as_a_follower(host: Host) -> None:
+    orders(host, [2, 1, 3])
+    for leader in (1, 3):
+        host.elect("orders", leader)
+        host.catch_up()
+    host.settle()
+    assert [start.slice.leader for start in host.forked] == [2, 3] and list(host.processes) == [FOLLOWER]
 
 
 def test_leaders_start_before_followers() -> None:
@@ -442,6 +473,7 @@ def test_a_replica_that_will_not_make_way_is_reported(host: Host) -> None:
     topic_id = orders(host, [2, 1])
     host.elect("orders", 1)
     host.catch_up()
+    host.hand_over()
     host.to_supervisor.clear()
     host.elapse(KILLED_S + 0.1)
     assert downs(host) == [m.DownReplica(topic_id=topic_id, partition=0, leader_epoch=1)]

@@ -329,9 +329,13 @@ def test_a_node_that_is_no_replica_any_more_is_forgotten_and_a_new_one_is_fed() 
 
 @pytest.mark.parametrize(
     "slice",
-    [part(leader=2, leader_epoch=8, applied=51), part(leader_epoch=8, applied=51), part(leader=-1, leader_epoch=8)],
+    [
+        part([2, 3], leader=2, leader_epoch=8, applied=51),
+        part([1], leader_epoch=8, applied=51),
+        part([], leader=-1, leader_epoch=8, elr=[1, 2]),
+    ],
 )
-def test_another_epoch_ends_this_leadership(slice: m.Slice) -> None:
+def test_an_epoch_without_a_handover_ends_this_leadership_at_once(slice: m.Slice) -> None:
     machine = leader()
     follow(machine, 2, 3)
     append(machine, 1.0, mail("a"))
@@ -344,6 +348,41 @@ def test_another_epoch_ends_this_leadership(slice: m.Slice) -> None:
     assert answers(append(machine, 1.0, mail("b"))) == {"b": -6}
     assert machine.on_follower_persisted("lane3", m.Persisted(epoch=7, incarnation=1, durable_end=10), 1.0) == []
     assert machine.tick(9.0) == []
+
+
+@pytest.mark.parametrize(
+    "moved",
+    [
+        part(leader=2, leader_epoch=8),
+        part(leader_epoch=8),
+        part([2, 3], leader=2, leader_epoch=8, replicas=[2, 3]),
+        part([2, 3], leader=2, leader_epoch=8, stopping=(1,)),
+        part([], leader=-1, leader_epoch=8, elr=[1, 2, 3], stopping=(1, 2, 3)),
+        altered([2, 3], leader=2, leader_epoch=8),
+    ],
+)
+def test_after_a_planned_move_the_leader_lets_each_follower_go_once_it_has_the_whole_log(moved) -> None:
+    machine = leader()
+    follow(machine, 2, 3)
+    append(machine, 1.0, mail("a"))
+    is_slice = isinstance(moved, m.Slice)
+    assert (machine.on_slice_changed(moved, 1.0) if is_slice else machine.on_isr_response(1, moved, 1.0)) == []
+    assert answers(append(machine, 1.0, mail("b"))) == {"b": -6}
+    effects = machine.on_follower_fetch("lane2", fetch(2, 10), 1.0)
+    assert [drop.lane for drop in only(effects, Drop)] == ["lane2"] and Resigned() not in effects
+    effects = machine.on_follower_fetch("lane3", fetch(3, 10), 1.0)
+    assert answers(effects) == {"a": 0} and effects[-1] == Resigned()
+
+
+def test_a_handover_does_not_wait_for_a_follower_that_has_left() -> None:
+    """A follower of 0.5.0 leaves as soon as it hears of the move, which may be before the leader does."""
+    machine = leader()
+    follow(machine, 2, 3)
+    append(machine, 1.0, mail("a"))
+    machine.on_lane_closed("lane2", 1.0)
+    assert machine.on_slice_changed(part(leader=2, leader_epoch=8), 1.0) == []
+    effects = machine.on_lane_closed("lane3", 1.0)
+    assert answers(effects) == {"a": -6} and effects[-1] == Resigned()
 
 
 def test_a_granted_change_that_costs_the_leadership_ends_it() -> None:

@@ -21,6 +21,7 @@ from logeion.actors.replica.machine import (
     Dial,
     Effect,
     Fetch,
+    HandedOver,
     Hangup,
     ReplicaMachine,
     Report,
@@ -30,7 +31,9 @@ from logeion.actors.replica.machine import (
     Trim,
     Truncate,
 )
+from logeion.actors.storage.planned_moves import HANDOVER_S
 from logeion.log.formats.epochs import EpochCache, FirstCopy
+from logeion.wire.errors import NotLeaderOrFollowerError
 from tests.actors.partition.leader_world import only
 
 
@@ -42,7 +45,8 @@ def part(epoch: int = 7, leader: int = 1, **changes: Any) -> Slice:
         "leader_epoch": epoch,
         "partition_epoch": 5,
         "replicas": [1, 2, 3],
-        "isr": [1, 2, 3],
+        # Node 1 leads, unless it has failed.
+        "isr": [1, 2, 3] if leader == 1 else [2, 3],
         "broker_epoch": 200,
         "peers": {
             1: Peer(host="a", port=9001, broker_epoch=100, eligible=True),
@@ -648,3 +652,53 @@ def test_only_a_compacted_log_that_lacks_committed_records_notes_its_first_copy(
     fetching(machine)
     machine.on_fetch_response(1, answer(high_watermark=watermark, end=60), 500, 0.0)
     assert machine.first_copy == copy
+
+
+# Planned moves
+
+
+@pytest.mark.parametrize("successor", [2, 3])
+def test_after_a_planned_move_it_fetches_from_the_old_leader_until_that_one_resigns(successor: int) -> None:
+    machine = follower()
+    fetching(machine)
+    moved = part(8, leader=successor, isr=[1, 2, 3])
+    assert machine.on_slice_changed(moved, 1.0) == []
+    assert machine.on_fetch_response(1, answer(), 500, 1.0) == [Append(1)]
+    assert machine.on_written(10, 1.0)[0].message.epoch == 7
+    effects = machine.on_fetch_response(1, answer(code=NotLeaderOrFollowerError.code), 0, 1.0)
+    dials = [Dial(2, 3, "c", 9003)] if successor == 3 else []
+    assert effects == [Hangup(1), *dials, HandedOver()] and machine.slice == moved
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        lambda machine: machine.on_disconnected(1, 1.1),
+        lambda machine: machine.on_timer(1.0 + HANDOVER_S),
+        lambda machine: machine.on_slice_changed(part(8, leader=3, applied=81), 1.1),
+    ],
+    ids=["the lane closes", "the time is over", "the old leader is fenced"],
+)
+def test_a_handover_ends_if_the_old_leader_fails(event) -> None:
+    machine = follower()
+    fetching(machine)
+    machine.on_slice_changed(part(8, leader=3, isr=[1, 2, 3]), 1.0)
+    assert machine.deadline == 1.0 + HANDOVER_S
+    assert event(machine)[-2:] == [Dial(2, 3, "c", 9003), HandedOver()]
+    assert machine.deadline is None
+
+
+def test_a_follower_whose_lane_is_closed_already_goes_straight_to_the_new_leader() -> None:
+    machine = follower()
+    fetching(machine)
+    machine.on_disconnected(1, 1.0)
+    assert machine.on_slice_changed(part(8, leader=3, isr=[1, 2, 3]), 1.0) == [Dial(2, 3, "c", 9003)]
+
+
+def test_a_throttled_replica_that_ends_a_reassignment_fetches_the_rest_without_its_throttle() -> None:
+    machine = follower(slice=part(isr=[1, 3], throttle=100))
+    fetching(machine)
+    machine.on_fetch_response(1, answer(), 500, 0.0)
+    assert not only(machine.on_written(10, 0.0), Fetch)
+    machine.on_slice_changed(part(8, leader=2, replicas=[2, 3]), 0.1)
+    assert machine.deadline == 0.1 and only(machine.on_timer(0.1), Fetch)

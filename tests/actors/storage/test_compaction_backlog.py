@@ -51,9 +51,10 @@ async def test_a_log_that_doubles_while_another_is_compacted_is_named_until_it_h
     async with serving(tmp_path, **UNSYNCED) as (leader, lane, ended):
         work = leader.upkeep.compaction
         residents = [Mock(shell=Mock(ReplicaShell, serving=leader, serves=True), ending=False)]
+        residents[0].shell.spec = Mock(topic="t")
 
         def read_warnings() -> list[str]:
-            return describe_logs(residents, DescribeLogs(warnings=True)).warnings
+            return [found.detail for found in describe_logs(residents, DescribeLogs(warnings=True)).findings]
 
         async def write(count: int) -> None:
             for _ in range(count):

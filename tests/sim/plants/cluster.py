@@ -634,3 +634,13 @@ def late_append(patch: pytest.MonkeyPatch) -> None:
 def old_generation(patch: pytest.MonkeyPatch) -> None:
     """A member's commit is taken whatever generation it is of."""
     patch.setattr(ClassicGroup, "validate_offset_commit", lambda self, *_: 0)
+
+
+def no_handover(patch: pytest.MonkeyPatch) -> None:
+    """After a planned move the followers leave the old leader at once."""
+    patch.setattr(ReplicaMachine, "_awaits_old_leader", lambda *_: False)
+
+
+def resigns_at_once(patch: pytest.MonkeyPatch) -> None:
+    """After a planned move the old leader does not wait for its followers."""
+    patch.setattr(FollowerTracker, "release_complete_followers", lambda *_: True)

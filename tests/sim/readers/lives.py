@@ -57,6 +57,23 @@ def run_job(reader: Reader, period_s: float, runs: int) -> None:
     reader.stop()
 
 
+def begin_old_burst(reader: Reader, left_s: float, work_s: float) -> None:
+    """The reader needs ``work_s`` for an import that retention deletes in ``left_s``. Other records are rare."""
+    reader.retention_s = reader.random.choice([DAY, 7 * DAY, 30 * DAY])
+    reader.rate = reader.random.choice([0, reader.speed * MINUTE / reader.retention_s])
+    reader.begin(ran_s=DAY, pause_s=30, behind_s=reader.retention_s - left_s, burst=round(reader.speed * work_s))
+
+
+def begin_sink(reader: Reader) -> float:
+    """It commits a partition when its file is full or old. One is busy, and one is quiet. Returns that age."""
+    reader.partitions, reader.commit_s, reader.rate = 2, reader.random.uniform(3, 8), max(reader.rate, 1)
+    reader.speed, file_s = 5 * reader.rate, reader.random.choice([40, 2 * MINUTE, 5 * MINUTE, 13 * MINUTE])
+    reader.keep(reader.random.choice([DAY, 7 * DAY, FOREVER]))
+    reader.begin(ran_s=DAY)
+    reader.logs[1].share, reader.logs[1].file_s = reader.random.uniform(3, 30) / file_s / reader.rate, file_s
+    return file_s
+
+
 # No alert
 
 
@@ -96,9 +113,9 @@ def a_quiet_topic(reader: Reader) -> None:
 
 @healthy()
 def a_slow_but_steady_consumer(reader: Reader) -> None:
-    """It stays behind by the same time."""
+    """It stays behind by the same time, which is under two hours."""
     reader.speed, reader.deploy_s = reader.rate, reader.random.choice([FOREVER, 2 * HOUR])
-    begin_service(reader, 6 * HOUR, 7 * DAY, FOREVER, behind_s=reader.random.uniform(2 * MINUTE, 2 * HOUR))
+    begin_service(reader, 6 * HOUR, 7 * DAY, FOREVER, behind_s=reader.random.uniform(2 * MINUTE, 1.5 * HOUR))
     reader.run(2 * HOUR)
 
 
@@ -122,6 +139,25 @@ def a_burst_that_is_worked_off(reader: Reader) -> None:
     reader.run(burst_s)
     reader.rate, reader.deploy_s = usual, deploy_s
     reader.run(2 * HOUR, until_caught_up=True)
+
+
+@healthy()
+def an_old_burst_that_is_finished_in_time(reader: Reader) -> None:
+    left_s = reader.random.uniform(HOUR, 3 * HOUR)
+    begin_old_burst(reader, left_s, left_s * reader.random.uniform(0.1, 0.5))
+    reader.run(left_s, until_caught_up=True)
+
+
+@healthy(GROUP)
+def a_sink_with_a_quiet_partition(reader: Reader) -> None:
+    """For a while the quiet partition is busy too, so its files are full at once."""
+    file_s = begin_sink(reader)
+    quiet = reader.logs[1]
+    reader.run(5 * file_s + 10 * MINUTE)
+    share, quiet.share, quiet.file_s = quiet.share, 1, 0
+    reader.run(5 * MINUTE)
+    quiet.share, quiet.file_s = share, file_s
+    reader.run(3 * file_s + 10 * MINUTE)
 
 
 @healthy()
@@ -257,6 +293,54 @@ def a_consumer_that_is_too_slow(reader: Reader) -> None:
     left_s = max((1 - share) * reader.random.uniform(HOUR, 3 * HOUR), 15 * MINUTE)
     begin_service(reader, kept_s, behind_s=max(0, kept_s - left_s))
     reader.run(8 * HOUR)
+
+
+@failing()
+def an_old_burst_that_cannot_be_finished(reader: Reader) -> None:
+    """Its consumer may have been away, and then a start must not look like the cure."""
+    left_s = reader.random.uniform(30 * MINUTE, HOUR)
+    begin_old_burst(reader, left_s, 10 * MINUTE + left_s * reader.random.uniform(1.3, 4))
+    if reader.random.random() < 0.5:
+        reader.stop()
+        reader.run(10 * MINUTE)
+        reader.start()
+    reader.run(2 * HOUR)
+
+
+@failing()
+def an_old_burst_that_more_consumers_save(reader: Reader) -> None:
+    begin_old_burst(reader, 2 * HOUR, reader.random.uniform(3 * HOUR, 5 * HOUR))
+    reader.run(30 * MINUTE)
+    reader.speed, reader.safe_at = 10 * reader.speed, reader.now
+    reader.run(HOUR)
+
+
+@failing()
+def a_consumer_that_stays_hours_behind(reader: Reader) -> None:
+    reader.rate = max(reader.rate, 1)
+    reader.speed = reader.rate * reader.random.uniform(0.96, 1.02)
+    begin_service(reader, 7 * DAY, FOREVER, behind_s=reader.random.uniform(3 * HOUR, DAY))
+    reader.run(2 * HOUR)
+
+
+@failing(GROUP)
+def a_sink_whose_quiet_partition_hangs(reader: Reader) -> None:
+    file_s = begin_sink(reader)
+    reader.run(4 * file_s)
+    reader.healthy_until, reader.logs[1].is_paused = reader.now, True
+    reader.run(5 * file_s + HOUR)
+
+
+@failing()
+def a_forgotten_reader(reader: Reader) -> None:
+    """It has run twice for seconds, or was a service. Its findings must last for their time, and then end."""
+    ran_s = reader.random.choice([5, DAY] if reader.kind == STANDALONE else [5, DAY, 40 * DAY])
+    reader.keep(reader.random.choice([2 * DAY, 7 * DAY, 10 * DAY]))
+    reader.begin(ran_s=ran_s, pause_s=30)
+    reader.run(MINUTE)
+    reader.stop()
+    reader.retired_at = reader.now + max(14 * DAY, 2 * reader.kept_s, ran_s)
+    reader.run(reader.retired_at + 5 * DAY - reader.now)
 
 
 @failing()

@@ -19,6 +19,10 @@ class Log:
         self.position = float(self.end)
         self.committed: int | None = self.end
         self.is_paused = False
+        # Its share of the topic's usual traffic, and how long a sink keeps a file open before it commits.
+        self.share, self.file_s = 1.0, 0.0
+        # The two longest waits for a commit that the present coordinator has seen whole, with one consumer.
+        self.longest_waits, self.committed_at = [0.0, 0.0], 0.0
         # Only for a queue: the times at which retries are due, with their numbers, and its counters.
         self.retries: list[tuple[float, int]] = []
         self.dead = self.deleted = 0
@@ -29,6 +33,13 @@ class Log:
             self._times += (since, now)
             self._ends += (self.end, self.end + count)
             self.end += count
+
+    def insert_burst(self, count: int, time: float) -> None:
+        """Before the start, these records have come within a second."""
+        before = self.end_at(time)
+        self.end += count
+        self._times[1:] = time, time + 1, 0.0
+        self._ends[1:] = before, before + count, self.end
 
     def time_of(self, offset: int) -> float | None:
         """When this record was written."""
@@ -47,6 +58,11 @@ class Log:
         self.start = int(max(self.start, self.end_at(before), self.end - capacity))
         if self.markers and self._times[-1] < before:
             self.start = self.end + self.markers
+
+    @property
+    def waits_since(self) -> float:
+        """Since when records have waited for the next commit."""
+        return max(self.time_of(self.committed or 0) or 0.0, self.committed_at)
 
     @property
     def has_lost_records(self) -> bool:

@@ -19,8 +19,10 @@ from logeion.actors.coordinator.tenure import describe_past
 from logeion.actors.group_index.watch import Facts, GroupWatch
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.monitor.verdicts import Offsets, assess_group_progress, assess_queue_progress
+from logeion.findings.finding import Finding
 from logeion.log.steps import Steps, finish
 from logeion.progress.facts import Fetch, Past
+from logeion.progress.findings import find_group_problems, find_queue_problems
 from logeion.progress.verdict import Verdict
 from tests.actors.gateway.gateway_world import ORDERS, World
 
@@ -87,15 +89,19 @@ class Node:
         finish(watch.sample_progress(names, self._image, now))
         watch.drop_empty_groups(now)
 
-    def judge(self) -> list[Verdict]:
-        """The verdicts of a scrape just after the last sample."""
+    def judge(self) -> tuple[list[Verdict], list[Finding]]:
+        """The verdicts and findings of a scrape just after the last sample."""
         reader = self._reader
         group = self._watch.with_progress_history(self._describe_group(), reader.now)
         timestamps: Any = _Timestamps(reader)
         offsets = Offsets(
             logs=self._logs, entries={NAME: self._entries}, at_ms=to_wall_ms(reader.now), timestamps=timestamps
         )
-        return (assess_queue_progress if reader.is_queue else assess_group_progress)(self._image, offsets, group)
+        if reader.is_queue:
+            verdicts = assess_queue_progress(self._image, offsets, group)
+            return verdicts, find_queue_problems(NAME, verdicts, described=False)
+        verdicts = assess_group_progress(self._image, offsets, group)
+        return verdicts, find_group_problems(NAME, verdicts, group.absent_ms, described=False)
 
     def _read_group(self, name: str) -> Steps[m.GroupPositions]:
         yield None

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import math
 import random
+from typing import NamedTuple
 
 from logeion.actors.coordinator.records import Tenure
 from logeion.actors.coordinator.tenure import update_tenure
+from logeion.findings.finding import Finding
 from logeion.progress.facts import Gap, Member
+from logeion.progress.verdict import Verdict
 
 from .logs import Log
 from .node import Node, to_wall_ms
@@ -18,6 +21,21 @@ FOREVER = math.inf
 GROUP, QUEUE, STANDALONE = "group", "queue", "self-assigning"
 # A killed member stays for its session. Retention is checked at an interval.
 SESSION_S, RETENTION_CHECK_S = 45.0, 300.0
+# A new coordinator needs up to this time for a trend, if the reader commits each minute.
+SETTLING_S = 8 * MINUTE
+
+
+class Look(NamedTuple):
+    """What a person saw at one moment: the kinds of all findings and of the errors, and the alerts that fired."""
+
+    at: float
+    kinds: set[str]
+    errors: set[str]
+    alerts: set[str]
+    # Whether the consumer is being deployed, or each stuck partition has not yet waited that long twice.
+    is_excused: bool
+    # Whether a new coordinator has had too little time for a trend.
+    is_settling: bool
 
 
 class Reader:
@@ -51,12 +69,15 @@ class Reader:
         self.first_fetches: list[int] = []
         self.gaps: list[tuple[float, int, Gap]] = []
         self.alerts = Alerts(is_queue=self.is_queue)
+        self.looks: list[Look] = []
         self.healthy_until = 0.0
+        # When the danger of a loss is over, and when the findings of a forgotten reader must end.
+        self.safe_at = self.retired_at = FOREVER
         self.lost_at: float | None = None
         self.restarts: list[float] = []
         self.samples = self.deploys = self._joins = 0
         self._commit_at = self._check_at = self._scrape_at = self._changed_at = self._restarted_at = 0.0
-        self._deleted_at = -FOREVER
+        self._deleted_at = self._stopped_at = -FOREVER
         self._node: Node | None = None
 
     @property
@@ -75,9 +96,14 @@ class Reader:
     def kept_s(self) -> float:
         return min(self.retention_s, self.capacity / self.rate if self.rate else FOREVER)
 
-    def begin(self, *, ran_s: float = 0.0, pause_s: float | None = None, behind_s: float = 0.0) -> None:
-        """Start the node and the consumer. That has run for ``ran_s`` before, after a pause; with 0 it is new."""
+    def begin(self, *, ran_s: float = 0.0, pause_s: float | None = None, behind_s: float = 0.0, burst: int = 0) -> None:
+        """Start the node and the consumer. That has run for ``ran_s`` before, after a pause; with 0 it is new.
+
+        Its backlog begins with a ``burst`` of records in each partition.
+        """
         self.logs = [Log(self.rate, min(self.kept_s, 30 * DAY)) for _ in range(self.partitions)]
+        for log in self.logs if burst else ():
+            log.insert_burst(burst, -behind_s)
         self.reset(behind_s)
         if ran_s:
             self.committed_at = 0.0
@@ -106,8 +132,8 @@ class Reader:
     def stop(self, *, killed: bool = False) -> None:
         """The process ends. A killed one neither commits nor leaves."""
         if not killed and not self.hangs:
-            self._commit()
-        self.is_running = False
+            self._commit(closes=True)
+        self.is_running, self._stopped_at = False, self.now
         if killed:
             self.run(SESSION_S)
         self._set_member(None)
@@ -137,6 +163,8 @@ class Reader:
         self.is_running, self._node, self._restarted_at = was_running, Node(self), self.now
         self.started_at, self.first_fetches = self.now, [int(log.position) for log in self.logs]
         self._changed_at = self.now
+        for log in self.logs:
+            log.longest_waits = [0.0, 0.0]
 
     def run(self, seconds: float, *, until_caught_up: bool = False) -> None:
         """Let the time pass, with deploys and restarts. It ends early, soon after a loss."""
@@ -155,7 +183,7 @@ class Reader:
 
     @property
     def is_over(self) -> bool:
-        return self.lost_at is not None and self.now > self.lost_at + 10 * MINUTE
+        return self.lost_at is not None and self.now > self.lost_at + 10 * MINUTE and self.retired_at == FOREVER
 
     # The passing of time
 
@@ -183,7 +211,7 @@ class Reader:
         budget = self.speed * seconds * self.random.uniform(0.8, 1.2)
         turns = budget * len(self.logs)
         for number, log in enumerate(self.logs):
-            log.append(self._draw_count(self.rate * seconds), began, end)
+            log.append(self._draw_count(self.rate * log.share * seconds), began, end)
             if works:
                 if log.position < log.start:
                     self.gaps.append((end, number, Gap(self.client_id, int(log.position), log.start, log.start)))
@@ -222,12 +250,17 @@ class Reader:
                 log.deleted, self._deleted_at = log.deleted + log.start - int(log.position), self.now
                 log.position = log.committed = log.start
 
-    def _commit(self) -> None:
+    def _commit(self, *, closes: bool = False) -> None:
         """Only offsets that have moved are committed, as librdkafka does."""
         self._commit_at = self.now + self.commit_s
         for log, first in zip(self.logs, self.first_fetches, strict=True):
             offset = int(log.position)
             if offset != (first if log.committed is None else log.committed) and self.commit_s < FOREVER:
+                if self.now - max(since := log.waits_since, self.started_at) < log.file_s and not closes:
+                    continue
+                if since >= max(self._restarted_at, self.started_at) and not closes:
+                    log.longest_waits = sorted([*log.longest_waits, self.now - since])[1:]
+                log.committed_at = self.now
                 if self._node is not None and not self.is_queue:
                     self._node.before_write()
                 log.committed, self.committed_at = offset, self.now
@@ -250,13 +283,31 @@ class Reader:
         self.samples += 1
         if self.now >= self._scrape_at:
             self._scrape_at, fired = self.now + 15, len(self.alerts.fired)
-            verdicts = self._node.judge()
+            verdicts, findings = self._node.judge()
             self.alerts.evaluate(verdicts, self.now - self._deleted_at < HOUR, self.now)
+            self._record_look(verdicts, findings)
             if self._trace:
                 for row in verdicts:
                     self._log(f"{row.partition} {row.activity} lag={row.lag} age={row.lag_ms} {row.history}")
+                for finding in findings:
+                    self._log(f"{finding.level}: {finding.title}")
                 for _, name in self.alerts.fired[fired:]:
                     self._log(f"{name} fires")
+
+    def _record_look(self, verdicts: list[Verdict], findings: list[Finding]) -> None:
+        stuck = [self.logs[row.partition] for row in verdicts if row.is_stuck]
+        # A consumer without membership shows only by its second commit.
+        unseen_s = 2 * (self.commit_s + self._sample_s) if self.kind == STANDALONE else 0
+        is_deployed = self.now - self._stopped_at < 5 * MINUTE
+        is_excused = is_deployed and (not self.is_running or self.now - self.started_at < unseen_s)
+        is_excused |= bool(stuck) and all(
+            self.now - log.waits_since > max(20, 1.5 * (log.longest_waits[0] - self._sample_s)) for log in stuck
+        )
+        # While the steps are long, it is the number of samples that counts.
+        settled_at = min(self.now - SETTLING_S, self.looks[-3].at if len(self.looks) > 2 else 0)
+        is_settling = self._restarted_at >= settled_at
+        kinds, errors = {found.kind for found in findings}, {found.kind for found in findings if found.level == "error"}
+        self.looks.append(Look(self.now, kinds, errors, self.alerts.firing, is_excused, is_settling))
 
     def _log(self, text: str) -> None:
         if self._trace:

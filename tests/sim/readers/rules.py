@@ -34,12 +34,14 @@ def load_rules(prefix: str) -> list[Rule]:
     """The rules that read metrics with this prefix. A rule with more than thresholds, "and" and "or" is refused."""
     rules = []
     for rule in yaml.safe_load(render_alert_rules())["groups"][0]["rules"]:
-        if prefix not in (expression := rule["expr"]):
+        # No reader is muted here.
+        if prefix not in (expression := rule["expr"].partition(" unless on ")[0]):
             continue
         # A sum or maximum over partitions passes a threshold if one partition does: sums are compared with 0.
         code = re.sub(r"(max|sum) without \([^)]*\) |increase|\[1h]", "", expression)
         code = re.sub(rf"{prefix}_(\w+)", r"read('\1')", code)
-        assert re.fullmatch(r"(read\('\w+'\)|[<>]=?|and|or|[\d.() ])+", code), f"cannot evaluate {expression}"
+        code = re.sub(r"unless (read\('\w+'\))", r"* (not \1 > 0)", code)
+        assert re.fullmatch(r"(read\('\w+'\)|[<>]=?|and|or|not|[\d.()* ])+", code), f"cannot evaluate {expression}"
         waits = _to_seconds(rule["for"]), _to_seconds(rule["keep_firing_for"])
         of_partition = not re.search(r"without \([^)]*partition", expression)
         rules.append(Rule(rule["alert"], eval(f"lambda read: {code}"), *waits, of_partition))
@@ -60,6 +62,11 @@ class Alerts:
         self._ended_at: dict[tuple[str, int], float] = {}
         self.fired: list[tuple[float, str]] = []
         self.repeated: list[tuple[float, str]] = []
+
+    @property
+    def firing(self) -> set[str]:
+        """The names of those that fire now."""
+        return {name for name, _ in self._firing_until}
 
     def evaluate(self, verdicts: Sequence[Verdict], deleted_jobs: int, now: float) -> None:
         """One scrape. ``deleted_jobs`` is the increase of that counter. A node that is down gives no verdicts."""

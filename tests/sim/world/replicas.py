@@ -200,6 +200,8 @@ class PartitionProcess(LogProcess):
             self.look_again()
             if truth is not None:
                 self.world.judge.acknowledged(truth, message, body, epoch)
+        elif isinstance(message, m.Appended) and acks == 1 and self.world.settings.planned_moves:
+            self.world.moves_judge.acknowledged(self.world.judge.truths[self.key], message.base_offset, epoch, body)
 
     def judge_watermark(self, truth: Truth, log: Log) -> None:
         self.world.judge.watermark(

@@ -23,6 +23,7 @@ from tests.sim.world.gateways import GatewayProcess
 from tests.sim.world.group_gateways import GroupGateway
 from tests.sim.world.group_judge import GroupJudge
 from tests.sim.world.hosts import Host
+from tests.sim.world.moves_judge import MovesJudge
 from tests.sim.world.network import Network, Port
 from tests.sim.world.nodes import NodeProcess
 from tests.sim.world.power_judge import PowerJudge
@@ -101,6 +102,8 @@ class Settings(msgspec.Struct, kw_only=True):
     firewall: str = ""
     # Workers and Nodes get little CPU, and none of them may be killed for it.
     starves: bool = False
+    # Leaders move as planned and nothing fails, so no record with acks=1 may be lost.
+    planned_moves: bool = False
     disk_hung_ms: int = NodeSection().disk_hung_ms
     # The quorum's voters come and go, and their disks fail.
     moves_voters: bool = False
@@ -151,6 +154,7 @@ class World:
             self.judge = CompactedJudge(self, TOPIC)
         self.gateway_judge = GatewayJudge(self)
         self.power_judge = PowerJudge(self)
+        self.moves_judge = MovesJudge()
         self.voters = tuple(range(1, settings.voters + 1))
         self.hosts = {number: Host(self, number) for number in range(1, settings.nodes + 1)}
         # Where voters come and go: each host's ``cluster.voters``, and who judges that.

@@ -1,0 +1,359 @@
+"""``consume``, ``topic copy`` and the console select the same records as a plain filter does."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import sys
+import time
+from contextlib import closing
+from functools import partial
+from typing import NamedTuple
+
+import httpx
+import pytest
+from hypothesis import given, seed, settings
+from hypothesis import strategies as st
+
+import logeion
+import logeion.aio
+from logeion.admin_api.selection import Selection
+from logeion.client.consumer.consumer import LATEST
+from logeion.wire.records import Record
+from tests.cli import test_usage
+from tests.cli.terminals import Session
+from tests.harness.broker import running_broker
+from tests.harness.in_process import records
+from tests.harness.polling import until
+
+KEYS = ["ada", "adam", "bob", "Köln", ""]
+CITIES = ["Köln", "Bonn", 'a"b', "ada"]
+BASE_MS = 1_700_000_000_000
+KEEP = {"retention.ms": "-1"}
+
+
+class Row(NamedTuple):
+    partition: int
+    offset: int
+    timestamp: int
+    key: str | None
+    value: str | None
+    header: str | None
+    committed: bool
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with running_broker(tmp_path_factory.mktemp("selection"), "--registry-port", "0") as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def client(broker):
+    with logeion.connect(broker.bootstrap) as connected:
+        yield connected
+
+
+@pytest.fixture
+def run(broker, capsys, monkeypatch):
+    monkeypatch.setattr("sys.stdin", None)
+
+    def command(*words, code=0):
+        ended, out, err = test_usage.run(*map(str, words), "-b", broker.bootstrap, capsys=capsys)
+        assert ended == code, out + err
+        return out, err
+
+    return command
+
+
+def write_rows(client, topic, chance, *, keyed):
+    """Runs of plain records, and committed and aborted transactions."""
+    rows = []
+    with client.producer() as plain, client.producer(transactional_id=topic) as transactional:
+        for fate in chance.sample(["plain", "commit", "abort"] * 2, 6):
+            producer = plain if fate == "plain" else transactional
+            if fate != "plain":
+                producer.begin_transaction()
+            sent = []
+            for _ in range(chance.randint(3, 12)):
+                key = chance.choice(KEYS if keyed else [*KEYS, None, None])
+                content = {"to": {"city": chance.choice(CITIES)}, "n": chance.choice([1, 1.0, 2])}
+                value = json.dumps(content, ensure_ascii=chance.random() < 0.5)
+                value = value if keyed else chance.choice([value, value, value, "Bonn, no JSON", None])
+                header, partition = chance.choice([None, None, "Bonn"]), chance.randrange(3)
+                stamp = chance.choice([BASE_MS + chance.randrange(20)] * 8 + [5, BASE_MS + 10**10])
+                future = producer.send(
+                    topic,
+                    None if value is None else value.encode(),
+                    None if key is None else key.encode(),
+                    headers=[("via", header.encode())] if header else [],
+                    partition=partition,
+                    timestamp_ms=stamp,
+                )
+                sent.append((future, Row(partition, -1, stamp, key, value, header, fate != "abort")))
+            rows += [row._replace(offset=future.result(30).offset) for future, row in sent]
+            if fate != "plain":
+                (producer.commit_transaction if fate == "commit" else producer.abort_transaction)()
+    return sorted(rows)
+
+
+def count_offsets(bootstrap, topic, level="read_uncommitted"):
+    async def ask():
+        async with logeion.aio.connect(bootstrap) as client, client.consumer(isolation_level=level) as reader:
+            numbers = range(len((await client.admin.topic(topic)).partitions))
+            return sum((await reader.offsets(topic, numbers, LATEST)).values())
+
+    return asyncio.run(ask())
+
+
+def wait_for_markers(broker, topic):
+    count = partial(count_offsets, broker.bootstrap, topic)
+    until(lambda: count("read_committed") == count(), 30, "the markers", pause_s=0.05)
+
+
+def draw_topic(broker, client, topic, chance, *, compacts):
+    client.admin.create_topic(topic, partitions=3, configs=KEEP)
+    rows = write_rows(client, topic, chance, keyed=True)
+    rows = compact_topic(broker, client, topic, rows) if compacts else rows
+    rows += write_rows(client, topic, chance, keyed=False)
+    wait_for_markers(broker, topic)
+    return sorted(rows)
+
+
+def compact_topic(broker, client, topic, rows):
+    rows = sorted({(row.partition, row.key): row for row in rows if row.committed}.values())
+    compact = {"cleanup.policy": "compact", "max.compaction.lag.ms": "100", "min.cleanable.dirty.ratio": "0"}
+    client.admin.alter_topic(topic, set_values=compact)
+
+    def stored():
+        return [(number, record.offset) for number in range(3) for record in records(broker.bootstrap, topic, number)]
+
+    until(lambda: stored() == [row[:2] for row in rows], 90, "the compaction", pause_s=0.1)
+    client.admin.alter_topic(topic, unset=list(compact))
+    return rows
+
+
+def draw_selection(chance):
+    start, since = chance.randrange(12), BASE_MS + chance.randrange(12)
+    groups = [
+        {"from": start, "to": start + chance.randint(1, 40)},
+        {"since": since},
+        {"until": since + chance.randint(1, 12)},
+        {"key": chance.choice(KEYS)},
+        {"contains": chance.choice(CITIES)},
+        chance.choice([{"field": "to.city", "equals": chance.choice(CITIES)}, {"field": "n", "equals": "1"}]),
+        {"partition": chance.randrange(3)},
+    ]
+    return {name: value for group in chance.sample(groups, chance.randrange(4)) for name, value in group.items()}
+
+
+def passes(row, wanted, committed):
+    try:
+        content = json.loads(row.value or "")
+        fields = {"to.city": content["to"]["city"], "n": str(int(content["n"]))}
+    except ValueError:
+        fields = {}
+    texts = [row.key or "", row.header or "", fields.get("to.city", row.value or "")]
+    return (
+        (row.committed or not committed)
+        and wanted.get("from", 0) <= row.offset < wanted.get("to", 2**62)
+        and wanted.get("since", 0) <= row.timestamp < wanted.get("until", 2**62)
+        and wanted.get("partition", row.partition) == row.partition
+        and wanted.get("key", row.key) == row.key
+        and any(wanted.get("contains", "") in text for text in texts)
+        and ("field" not in wanted or fields.get(wanted["field"]) == wanted["equals"])
+    )
+
+
+def places(lines):
+    return [(line["partition"], line["offset"]) for line in map(json.loads, lines.splitlines())]
+
+
+# All but the first topic wait for a compaction.
+@pytest.mark.second_tier
+@pytest.mark.parametrize("number", [1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 6))])
+def test_each_tool_returns_what_a_plain_filter_returns(broker, client, run, number):
+    chance, topic = random.Random(number), f"drawn-{number}"
+    rows, matches = draw_topic(broker, client, topic, chance, compacts=number > 1), 0
+    names = {"from": "offset", "to": "end_offset", "since": "time_ms", "until": "end_time_ms"}
+    with httpx.Client(base_url=f"http://{broker.admin}", timeout=60) as http:
+        for turn in range(12):
+            wanted, committed = draw_selection(chance), chance.random() < 0.5
+            expected = [row for row in rows if passes(row, wanted, committed)]
+            matches += len(expected)
+            flags = [f"--{name}={value}" for name, value in wanted.items()] + ["--committed"] * committed
+            out, err = run("consume", topic, "-o", "json", *flags)
+            assert sorted(places(out)) == [row[:2] for row in expected], flags
+            assert ("that was aborted" in err) == any(not row.committed for row in expected), flags
+
+            lasts = [row for at in range(3) for row in [row for row in expected if row.partition == at][-4:]]
+            newest = sorted(lasts, key=lambda row: (row.timestamp, row.partition, row.offset))[-4:]
+            out, err = run("consume", topic, "-o", "json", "--tail", 4, *flags)
+            assert places(out) == [row[:2] for row in newest], flags
+            assert ("that was aborted" in err) == any(not row.committed for row in newest), flags
+
+            query = {names.get(name, name): value for name, value in wanted.items()}
+            query |= {"topic": topic, "committed": committed}
+            download = http.get("/api/download", params=query).raise_for_status().text
+            assert places(download) == [row[:2] for row in expected], flags
+            for order in ("oldest", "newest"):
+                page = http.get("/api/records", params=query | {"limit": 500, "order": order}).raise_for_status().json()
+                shown = [(each["partition"], each["offset"]) for each in page["records"] if not each.get("note")]
+                assert (sorted(shown), page["more"]) == ([row[:2] for row in expected], False), flags
+
+            if turn % 3 == 0:
+                run("topic", "copy", topic, f"{topic}-{turn}", *flags, *["--uncommitted"] * (not committed))
+                copied = [
+                    (at, each.timestamp, each.key, each.value, each.headers)
+                    for at in range(3)
+                    for each in records(broker.bootstrap, f"{topic}-{turn}", at)
+                ]
+                assert copied == [as_copied(row) for row in expected], flags
+    assert matches > 20
+
+
+def as_copied(row):
+    key, value = (None if text is None else text.encode() for text in (row.key, row.value))
+    return row.partition, row.timestamp, key, value, [("via", row.header.encode())] if row.header else []
+
+
+TEXT = st.text('aö"\\/?: 0\n😀', max_size=4)
+PART = (
+    st.none() | st.binary(max_size=4) | TEXT.map(str.encode) | TEXT.map(lambda text: json.dumps({"a": text}).encode())
+)
+
+
+@pytest.mark.second_tier
+@seed(1)
+@settings(max_examples=400, deadline=None, database=None)
+@given(
+    st.lists(st.builds(Record, key=PART, value=PART, headers=st.lists(st.tuples(TEXT, PART), max_size=1)), max_size=4),
+    st.builds(Selection, contains=TEXT | st.sampled_from(["00", '"a": "']))
+    | st.builds(Selection, key=TEXT | st.just("00"))
+    | st.builds(Selection, field=st.just("a"), equals=st.none() | TEXT),
+)
+def test_the_fast_filter_loses_no_match(some, selection):
+    narrowed = [record for record in selection.narrow_records(some) if selection.matches(record, {})]
+    assert narrowed == [record for record in some if selection.matches(record, {})]
+    assert narrowed == [
+        record for record in some if selection.may_match(record, decodes_text=False, decodes_field=False)
+    ]
+
+
+@pytest.mark.second_tier
+def test_consume_says_when_it_has_printed_records_that_are_not_committed(broker, client, run):
+    client.admin.create_topic("payments")
+    with client.producer(transactional_id="payments") as producer:
+        for value, end in ((b"good", producer.commit_transaction), (b"bad" * 300_000, producer.abort_transaction)):
+            producer.begin_transaction()
+            for _ in range(4):
+                producer.send("payments", value).result(30)
+            end()
+        wait_for_markers(broker, "payments")
+        assert run("consume", "payments", "-n", 4) == ("good\n" * 4, "")
+        # The marker lies behind the end of these reads.
+        for flags in (["-n", 5], ["--to", 6], ["-g", "readers", "--from", "start", "-n", 5]):
+            assert "that was aborted, such as payments[0] at offset 5;" in run("consume", "payments", *flags)[1]
+        producer.begin_transaction()
+        producer.send("payments", b"open").result(30)
+        assert "may still be aborted" in run("consume", "payments", "--tail", 1)[1]
+        assert run("consume", "payments", "--committed") == ("good\n" * 4, "")
+        producer.abort_transaction()
+
+
+@pytest.mark.second_tier
+def test_times_count_back_from_now_and_the_tail_can_be_followed(client, run):
+    client.admin.create_topic("hours", configs=KEEP)
+    with client.producer() as producer:
+        for hours in (5, 1, 7, 3):
+            producer.send("hours", b"%d" % hours, timestamp_ms=int(time.time() - 3600 * hours) * 1000)
+    assert run("consume", "hours", "--since", "4h")[0].split() == ["1", "3"]
+    assert run("consume", "hours", "--since", "-1d", "--until", "3h30m")[0].split() == ["5", "7"]
+    assert run("consume", "hours", "--from", "@2h")[0].split() == ["1", "7", "3"]
+    assert run("consume", "hours", "--to", "@2h")[0].split() == ["5"]
+    assert run("consume", "hours", "--tail", 2, "--follow", "--timeout", 2, code=4)[0].split() == ["7", "3"]
+    assert run("consume", "hours", "--since", "1m") == ("", "note: no record of 'hours' matches\n")
+
+
+@pytest.mark.second_tier
+def test_filters_look_into_values_with_a_schema(client, run, tmp_path):
+    fields = [{"name": "city", "type": "string"}, {"name": "n", "type": "int"}]
+    (tmp_path / "a.avsc").write_text(json.dumps({"type": "record", "name": "A", "fields": fields}))
+    (tmp_path / "lines").write_text('{"city": "Bonn", "n": 70001}\n{"city": "Kiel", "n": 2}\n')
+    run("schema", "register", "typed-value", tmp_path / "a.avsc")
+    run("produce", "typed", tmp_path / "lines", "--subject", "typed-value")
+    for flags in (["--contains", "70001"], ["--field", "city", "--equals", "Bonn"]):
+        assert json.loads(run("consume", "typed", *flags)[0]) == {"city": "Bonn", "n": 70001}
+    assert run("topic", "copy", "typed", "typed-2", "--field", "n", "--equals", 2)[0] == "1 record -> typed-2\n"
+    assert json.loads(run("consume", "typed-2")[0])["city"] == "Kiel"
+
+
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [
+        ("--since yesterday", "1h for an hour ago"),
+        ("--until 2026-13-01", "month must be in 1..12"),
+        ("--since 1h --until 2h", "--since 1h is not before --until 2h"),
+        ("--from 5 --to 5", "--from 5 is not before --to 5"),
+        ("--to -3", "write end, an offset, or @TIME"),
+        ("--equals 1", "--equals needs --field"),
+        ("--field id=7", "write --field id --equals 7"),
+        ("--field items[0].price", "as in items.0.price"),
+        ("--field .id", "as in items.0.price"),
+        ("--contains=", "--contains is empty"),
+        ("--follow --until 1h", "--follow has no end"),
+        ("-g billing --key ada", "--group would commit"),
+        ("--from-beginning", "try: --from start in place of --from-beginning"),
+        ("-o beginning", "--from start"),
+        ("--json", "try: --output json in place of --json"),
+        ("-e", "leave out -e"),
+    ],
+)
+def test_a_bad_selection_gets_a_message_that_names_the_cause(typed, said, capsys):
+    code, _, err = test_usage.run("consume", "orders", *typed.split(), capsys=capsys)
+    assert code == 2 and said in err
+
+
+@pytest.mark.second_tier
+def test_a_search_finds_a_record_that_is_larger_than_its_buffer(client, run):
+    client.admin.create_topic("large", partitions=2, configs={"max.message.bytes": str(2**23)})
+    values = [b"needle 0", b"needle 1" + random.Random(0).randbytes(2**21).hex().encode(), b"needle 2"]
+    with client.producer(max_request_size=2**23, raise_on_failure=True) as producer:
+        for value in values:
+            producer.send("large", value, partition=1)
+            producer.send("large", b"hay", partition=0)
+    assert run("consume", "large", "--contains", "needle")[0].encode().splitlines() == values
+
+
+@pytest.mark.second_tier
+def test_a_search_takes_the_header_of_csv_from_a_whole_fetch(client, run):
+    client.admin.create_topic("fields", partitions=2)
+    with client.producer(raise_on_failure=True) as producer:
+        for partition, word, count in (0, "hay", 900), (1, "needle", 600):
+            for number in range(count):
+                late = {"late": 1} if (word, number) == ("needle", 500) else {}
+                producer.send("fields", json.dumps({"a": word.ljust(1000, ".")} | late).encode(), partition=partition)
+                if number % 16 == 15:
+                    producer.flush()
+    header, *rows = run("consume", "fields", "--contains", "needle", "-o", "csv")[0].splitlines()
+    assert header == "a,late" and len(rows) == 600
+
+
+@pytest.mark.second_tier
+def test_a_search_shows_its_progress_on_a_terminal_and_its_matches_whole(broker, client):
+    client.admin.create_topic("long")
+    with client.producer() as producer:
+        for number in range(9000):
+            producer.send("long", b"match %d" % number if number % 4000 == 3999 else b"other")
+    program = (
+        "import sys; from logeion.cli.kit import progress; from logeion.cli.main import main; "
+        "progress.SHOWN_AFTER_S = 0; main(sys.argv[1:])"
+    )
+    words = ["consume", "long", "--contains", "match", "-b", broker.bootstrap]
+    with closing(
+        Session(command=[sys.executable, "-c", program, *words], env=os.environ | {"TERM": "xterm"})
+    ) as session:
+        assert session.ends() == 0
+        assert "1 found" in session.shown and "match 3999\n" in session.shown and "match 7999\n" in session.shown

@@ -1,0 +1,322 @@
+"""``run`` with ``safe=True``: retries, dead letters and outages. The broker is a fake, and so is the clock."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+
+import pytest
+
+from logeion.client import clock, telemetry
+from logeion.client.aio import subscriber
+from logeion.client.consumer import mailboxes
+from logeion.client.consumer.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
+from logeion.client.consumer.mailboxes import WINDOW_RECORDS
+from logeion.client.errors import DeadlineError, RejectError
+from logeion.client.topics import Topic
+from logeion.wire.errors import ConfigError, RebalanceInProgressError
+from tests.client.fakes import HEARTBEAT
+from tests.client.test_run_rules import A, Broker, on_a_fake_clock, pass_time, running, until
+
+
+class Letters:
+    def __init__(self):
+        self.stored, self.prepared, self.refusal = {}, [], None
+
+    async def prepare(self, topic):
+        self.prepared.append(topic)
+        if self.refusal is not None:
+            raise self.refusal
+
+    async def write(self, topic, where, fetched, error, attempts=None, needs_copy=True):
+        await pass_time(0.01)
+        if self.refusal is not None:
+            raise self.refusal
+        self.stored[fetched.offset] = topic, error, attempts
+
+    async def close(self): ...
+
+
+@pytest.fixture(autouse=True)
+def letters(monkeypatch):
+    made = Letters()
+    monkeypatch.setattr(subscriber, "LetterWriter", lambda *_: made)
+    return made
+
+
+class Service:
+    """A handler of 10 ms, which fails while ``fails`` says so of a record."""
+
+    def __init__(self, fails):
+        self.fails, self.calls, self.done = fails, defaultdict(list), []
+
+    async def __call__(self, record):
+        self.calls[record.offset].append(clock.now())
+        await pass_time(0.01)
+        if failure := self.fails(record):
+            raise failure if isinstance(failure, BaseException) else OSError("refused")
+        self.done.append(record.offset)
+
+    def count_calls(self):
+        return sum(map(len, self.calls.values()))
+
+
+def keys(count, among=10**9):
+    return [str(number % among) for number in range(count)]
+
+
+def outage_s():
+    return telemetry.OUTAGE_TIME.read_samples()["g",]
+
+
+@on_a_fake_clock
+async def test_a_failed_record_stays_first_of_its_key_takes_no_place_and_begins_again_after_growing_delays():
+    broker, service = Broker(), Service(lambda record: record.offset == 0 and len(service.calls[0]) < 6)
+    broker.add("aacb")
+    async with running(broker.consume(safe=True, max_attempts=9), service, 1):
+        await until(lambda: service.done == [2, 3], 1.0)
+        await pass_time(10)
+        assert not broker.committed.get(A)
+        await until(lambda: broker.committed.get(A) == 4)
+    waits = [after - before - 0.01 for before, after in zip(service.calls[0], service.calls[0][1:], strict=False)]
+    assert service.done == [2, 3, 0, 1] and waits == pytest.approx([0.1, 0.5, 2.5, 5, 5], abs=0.01)
+
+
+@on_a_fake_clock
+async def test_a_bad_record_among_others_is_a_letter_after_three_calls_and_is_counted(letters):
+    broker, service = Broker(), Service(lambda record: record.offset == 5)
+    before = [dict(metric.read_samples()) for metric in (telemetry.RETRIES, telemetry.DEAD_LETTERS)]
+    broker.add(keys(1000, 50))
+    async with running(broker.consume(safe=True), service):
+        await until(lambda: letters.stored)
+        assert clock.now() - service.calls[5][0] < 1
+        await until(lambda: broker.committed.get(A) == 1000)
+    ((topic, error, attempts),) = letters.stored.values()
+    assert (topic, str(error), attempts, letters.prepared) == ("dlq.g", "refused", 3, ["dlq.g"])
+    after = [metric.read_samples()["g", "a"] for metric in (telemetry.RETRIES, telemetry.DEAD_LETTERS)]
+    assert [now - then.get(("g", "a"), 0) for now, then in zip(after, before, strict=True)] == [2, 1]
+
+
+@on_a_fake_clock
+async def test_a_lone_bad_record_is_retried_and_reported_until_a_record_of_another_key_succeeds(letters, caplog):
+    broker, service = Broker(), Service(lambda record: record.offset == 0)
+    broker.add("aa")
+    async with running(broker.consume(safe=True), service):
+        await pass_time(150)
+        assert not letters.stored and outage_s() == pytest.approx(150, abs=3)
+        assert caplog.text.count("for the end of an outage") == 3 and "RejectError" in caplog.text
+        assert caplog.text.count("Traceback") == 1
+        broker.add("b")
+        await until(lambda: broker.committed.get(A) == 3, 20)
+        assert list(letters.stored) == [0] and outage_s() == 0
+
+
+@on_a_fake_clock
+async def test_a_rejected_record_is_a_letter_at_once_and_many_of_them_are_no_outage(letters):
+    broker, service = Broker(), Service(lambda record: RejectError("no") if record.offset < 50 else record.offset == 50)
+    broker.add(keys(150))
+    async with running(broker.consume(safe=True), service, 1):
+        await until(lambda: len(letters.stored) == 51)
+    assert {len(service.calls[offset]) for offset in range(50)} == {1}
+
+
+@pytest.mark.parametrize("among", [3, 500, 10**9])
+@on_a_fake_clock
+async def test_an_outage_makes_no_letter_and_few_calls_and_takes_bounded_memory(among, letters, monkeypatch, caplog):
+    monkeypatch.setattr(mailboxes, "WINDOW_RECORDS", 200)
+    monkeypatch.setattr(mailboxes, "PROBE_RECORDS", 20)
+    broker, service = Broker(), Service(lambda _: is_down and len(service.done) >= 50)
+    broker.add(keys(600, among))
+    is_down = True
+    async with running(records := broker.consume(safe=True), service):
+        await pass_time(30)
+        before = service.count_calls()
+        await pass_time(60)
+        assert 30 < service.count_calls() - before <= 11 * 60
+        assert records._dispatcher.unfinished_counts()[A] <= 220 and len(caplog.records) < 20
+        is_down = False
+        await until(lambda: len(service.done) == 600, 8)
+    assert not letters.stored
+
+
+@pytest.mark.parametrize("by_key", [False, True])
+@on_a_fake_clock
+async def test_a_handler_that_skips_half_of_its_records_makes_ten_letters_at_most_in_an_outage(by_key, letters):
+    broker, service = Broker(), Service(lambda record: (record.offset if by_key else hash((record.offset,)) >> 9) % 2)
+    async with running(broker.consume(safe=True), service):
+        for _ in range(60):
+            broker.add(keys(30))
+            await pass_time(1)
+    assert len(service.done) > 20 and len(letters.stored) <= 10
+
+
+@pytest.mark.second_tier
+@on_a_fake_clock
+async def test_all_records_of_one_bad_key_become_letters_while_other_keys_succeed(letters):
+    broker, service = Broker(), Service(lambda record: record.key == b"0")
+    async with running(broker.consume(safe=True), service):
+        for number in range(1000):
+            broker.add(["0" if number % 25 == 0 and number < 600 else str(number + 1)])
+            await pass_time(0.02)
+        await until(lambda: len(letters.stored) == 24, 20)
+
+
+@on_a_fake_clock
+async def test_records_pass_a_full_window_to_show_that_the_handler_works(letters):
+    broker, service = Broker(), Service(lambda record: record.offset == 0)
+    broker.add("a" * (WINDOW_RECORDS + 300) + "bcdefgh")
+    async with running(broker.consume(safe=True), service):
+        await until(lambda: letters.stored, 10)
+
+
+@on_a_fake_clock
+async def test_slow_retries_leave_turns_to_other_records(letters):
+    async def handle(record):
+        await pass_time(8 if record.offset < 2 else 1)
+        assert record.offset >= 2
+
+    broker = Broker()
+    broker.add(keys(30))
+    async with running(broker.consume(safe=True), handle, 1):
+        await until(lambda: len(letters.stored) == 2, 90)
+
+
+@pytest.mark.parametrize("way", ["stop", "rebalance"])
+@on_a_fake_clock
+async def test_a_stop_or_a_rebalance_ends_the_wait_at_once_and_commits_up_to_the_record(way):
+    broker, service, revoked = Broker(), Service(lambda record: record.offset == 2), []
+    broker.add("abcdec")
+    settings = {"partition_assignment_strategy": ["range"], "on_revoked": revoked.append}
+    async with running(records := broker.consume(safe=True, retry_delays_ms=[60_000], **settings), service) as task:
+        await until(lambda: len(service.done) == 4)
+        if way == "stop":
+            records.stop()
+        else:
+            broker.codes[HEARTBEAT] = [RebalanceInProgressError.code]
+        await until(lambda: task.done() or revoked, 0.7)
+        assert broker.committed[A] == 2 and 5 not in service.calls
+
+
+@on_a_fake_clock
+async def test_no_commit_passes_a_record_until_its_letter_is_stored_and_a_stop_does_not_wait(letters, caplog):
+    broker, service = Broker(), Service(lambda record: record.offset == 1 and RejectError("no"))
+    async with running(records := broker.consume(safe=True), service) as task:
+        await until(lambda: letters.prepared)
+        letters.refusal = DeadlineError("no leader")
+        broker.add("abc")
+        await pass_time(30)
+        assert broker.committed[A] == 1 and len(service.calls[1]) == 1 and "takes its dead letter" in caplog.text
+        records.stop()
+        await until(task.done, 0.5)
+        letters.refusal = None
+        again = asyncio.create_task(records.run(service, concurrency=1))
+        await until(lambda: letters.stored and records.assignment)
+        letters.refusal = DeadlineError("no leader")
+        service.fails = lambda _: RejectError("no")
+        broker.add("b")
+        await pass_time(10)
+        letters.refusal = None
+        await until(lambda: broker.committed[A] == 4)
+    await again
+
+
+@pytest.mark.parametrize(("policy", "topic"), [("raise", "dlq.g"), ("dead-letter:own", "own")])
+@on_a_fake_clock
+async def test_undecodable_records_wait_for_their_letters_and_are_logged_briefly(policy, topic, letters, caplog):
+    broker, service = Broker(), Service(lambda _: False)
+    async with running(broker.consume(Topic("a", value=int, on_decode_error=policy), safe=True), service) as task:
+        await until(lambda: letters.prepared)
+        letters.refusal = DeadlineError("no leader")
+        broker.add("a")
+        broker.add("b" * 100, value=b"no number")
+        broker.add("c")
+        await pass_time(30)
+        assert not task.done() and broker.committed[A] == 1
+        letters.refusal = None
+        await until(lambda: broker.committed[A] == 102, 15)
+    assert service.done == [0, 101] and [row[0] for row in letters.stored.values()] == [topic] * 100
+    assert len(caplog.records) <= 2 * (ENTRIES_MAX + 1)
+
+
+@on_a_fake_clock
+async def test_run_waits_for_the_brokers_but_refuses_to_start_without_a_place_for_letters(letters):
+    broker, service = Broker(), Service(lambda _: False)
+    broker.add("a")
+    letters.refusal = DeadlineError("no answer")
+    async with broker.consume(safe=True) as records:
+        task = asyncio.create_task(records.run(service, concurrency=1))
+        await until(lambda: len(letters.prepared) == 3)
+        letters.refusal = ConfigError("may not write")
+        with pytest.raises(ConfigError, match="may not write"):
+            await task
+    assert not service.calls
+
+
+@on_a_fake_clock
+async def test_a_retry_gets_the_value_as_it_was_written():
+    broker, seen = Broker(), []
+
+    async def handle(record):
+        seen.append(record.value.pop())
+        assert len(seen) > 1
+
+    broker.add("a", value=b"[1, 2]")
+    async with running(broker.consume(Topic("a", value=list), safe=True), handle):
+        await until(lambda: len(seen) == 2)
+    assert seen == [2, 2]
+
+
+class Interrupt(BaseException):
+    pass
+
+
+@on_a_fake_clock
+async def test_an_interrupt_a_hang_and_a_handler_that_does_no_work_still_end_run(letters):
+    def yields(record):
+        yield
+
+    broker = Broker()
+    broker.add("a")
+    async with broker.consume(safe=True, max_poll_interval_ms=5000) as records:
+        for handler, error in [
+            (Service(lambda _: Interrupt()), Interrupt),
+            (lambda _: pass_time(60), DeadlineError),
+            (yields, ConfigError),
+        ]:
+            with pytest.raises(error):
+                await records.run(handler, concurrency=1)
+    assert not letters.stored and not broker.committed.get(A)
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"max_attempts": 5}, "without safe=True"),
+        ({"safe": True, "group_id": None}, "group="),
+        ({"safe": True, "max_attempts": 1}, "RejectError"),
+        ({"safe": True, "retry_delays_ms": []}, "at least one delay"),
+        ({"safe": True, "config": {"retry.delays.ms": "100,0"}}, "above 0"),
+        ({"safe": True, "retry_delays_ms": "soon"}, "retry_delays_ms"),
+        ({"safe": True, "dead_letter_topic": "a"}, "its own dead letters"),
+        ({"safe": "no"}, "safe"),
+    ],
+)
+@on_a_fake_clock
+async def test_bad_settings_are_refused(settings, text):
+    with pytest.raises(ConfigError, match=text):
+        Broker().consume(**settings)
+
+
+@on_a_fake_clock
+async def test_the_log_has_one_traceback_for_each_kind_of_error_and_counts_what_it_leaves_out(caplog):
+    failures = FailureLog(logging.ERROR, "calls have failed")
+    for number in range(100):
+        failures.add(f"call {number}", OSError("two\nlines"))
+    failures.add("call 100", KeyError("new"))
+    failures.add("call 101", OSError("last"))
+    await pass_time(PERIOD_S + 1)
+    failures.flush(clock.now())
+    assert [bool(record.exc_info) for record in caplog.records] == [True, *[False] * (ENTRIES_MAX - 1), True, False]
+    assert caplog.messages[1] == r"call 1: OSError: two\nlines"
+    assert caplog.messages[-1] == "91 more calls have failed. The last: call 101: OSError: last"

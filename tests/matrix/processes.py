@@ -1,0 +1,59 @@
+"""Runs the tests of forks, exits, pools and signals on further Pythons, whose processes end in another order.
+
+These are the oldest and the newest supported one, and 3.13: the last whose pools fork by default. The Python that runs
+this module is left out, because the second tier has these tests.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from tests.harness.tools import ROOT
+from tests.matrix.pythons import NEWEST, VERSIONS, SetupError, call, conda_forge, environment
+
+OTHERS = sorted({VERSIONS[0], "3.13", VERSIONS[-1]} - {"{}.{}".format(*sys.version_info)})
+TESTS = [f"tests/client/test_{name}.py" for name in ("forks", "endings", "signals", "sigterm", "surroundings")]
+
+
+def fetch_python(version: str) -> Path:
+    """The Python of an environment with the libraries that these tests need."""
+    return environment(f"processes-{version}", conda_forge(version), [*NEWEST, "celery", "gevent", "setuptools>=77"])
+
+
+def install_source_tree(python: Path) -> None:
+    pip = (sys.executable, "-m", "pip", "--python", python, "install", "--quiet")
+    call("env", "LOGEION_BUILD=plain", *pip, "--no-deps", "--no-build-isolation", "--editable", ROOT)
+
+
+def run_tests(python: Path) -> subprocess.CompletedProcess[str]:
+    command = [python, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-m", "not release", *TESTS]
+    settings = os.environ | {"LOGEION_BUILD": "plain", "LOGEION_REQUIRE_ALL": "1"}
+    return subprocess.run(command, cwd=ROOT, env=settings, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.matrix.processes", description=__doc__)
+    parser.add_argument("--fetch", action="store_true", help="only download the Pythons and their libraries")
+    options = parser.parse_args()
+    try:
+        pythons = [fetch_python(version) for version in OTHERS]
+        if options.fetch:
+            return 0
+        for python in pythons:
+            install_source_tree(python)
+    except SetupError as error:
+        sys.exit(str(error))
+    with ThreadPoolExecutor() as threads:
+        results = list(threads.map(run_tests, pythons))
+    for version, result in zip(OTHERS, results, strict=True):
+        print(f"== Python {version}\n{result.stdout}")
+    return int(any(result.returncode for result in results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
