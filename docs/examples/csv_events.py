@@ -2,7 +2,10 @@
 
 A shop exports orders as a CSV file, again and again, and each export holds the old rows too. This program publishes
 each order once. It knows a row by its order number, and the log says which it has, so there is no state file to lose.
-Then three readers that know nothing of each other take from it what they need.
+So the topic must keep its records for ever. A corrected row is not published again: the program only names it.
+
+Then three readers that know nothing of each other take from the topic what they need. Each must run before its offsets
+expire, or it begins again. That takes 400 days with Logeion, and seven with Apache Kafka.
 
     python docs/examples/csv_events.py [--bootstrap HOST:PORT] [--encoding NAME] [--decimal MARK] [FILE.csv]
 """
@@ -68,26 +71,48 @@ def rows(file: Path, encoding: str | None = None, decimal: Literal[".", ","] | N
     return list(orders.values())
 
 
-def published(client: logeion.Client) -> set[int]:
-    """The orders that earlier runs have published. All: a run that died may have left a gap in one partition."""
+def create_topics(client: logeion.Client) -> None:
+    """The default retention would delete an order after a week, and the next export would publish it again."""
+    for_ever = {"retention.ms": "-1", "retention.bytes": "-1", "cleanup.policy": "delete"}
+    client.admin.create_topic(ORDERS, partitions=3, configs=for_ever, exist_ok=True)
+    client.admin.create_topic("orders-unreadable", partitions=1, configs=for_ever, exist_ok=True)
+    for setting in client.admin.topic_configs(ORDERS):
+        if (wanted := for_ever.get(setting.name, setting.value)) != setting.value:
+            print(
+                f"orders will be forgotten: logeion topic config orders --set {setting.name}={wanted}", file=sys.stderr
+            )
+
+
+def published(client: logeion.Client) -> dict[int, Order]:
+    """The orders that earlier runs have published."""
     readable = logeion.Topic("orders", key=str, value=Order, on_decode_error="skip")
-    with client.consume(readable, until="end") as events:
-        return {event.value.order for event in events}
+    with client.consume(readable, until="end", isolation_level="read_committed") as events:
+        for partition in client.admin.topic(ORDERS).partitions:
+            if events.position(logeion.TopicPartition("orders", partition.index)) > 0:
+                raise SystemExit("the topic orders has lost records, so it cannot say which orders are new")
+        return {event.value.order: event.value for event in events}
 
 
 def export(client: logeion.Client, orders: list[Order]) -> int:
     """Publishes the orders that are new; returns how many those were."""
-    known = published(client)
-    with client.producer() as producer:
-        sent = [producer.send(ORDERS, order, order.customer) for order in orders if order.order not in known]
-        for future in sent:
-            future.result()  # raises if the record was refused
-    return len(sent)
+    with client.producer(transactional_id="orders-export") as producer:
+        # From here on, an earlier run that is still at work can publish nothing more.
+        producer.init_transactions()
+        known = published(client)
+        for order in orders:
+            if known.get(order.order, order) != order:
+                print(f"the order {order.order} has changed, and is not published again", file=sys.stderr)
+        new = [order for order in orders if order.order not in known]
+        for first in range(0, len(new), 10_000):  # a transaction has a time limit
+            with producer.transaction():
+                for order in new[first : first + 10_000]:
+                    producer.send(ORDERS, order, order.customer)
+    return len(new)
 
 
 def read(client: logeion.Client, group: str) -> Iterator[logeion.Record[str, Order]]:
     """What this reader has not seen yet; it counts as seen once the loop comes back for the next."""
-    with client.consume(ORDERS, group=group, until="end") as events:
+    with client.consume(ORDERS, group=group, until="end", isolation_level="read_committed") as events:
         yield from events
 
 
@@ -106,9 +131,7 @@ def main() -> None:
         orders = rows(file, chosen.encoding, chosen.decimal)
         bootstrap = chosen.bootstrap or stack.enter_context(logeion.testing.broker()).bootstrap
         client = stack.enter_context(logeion.connect(bootstrap))
-        for topic in ("orders", "orders-unreadable"):
-            with contextlib.suppress(logeion.errors.TopicAlreadyExistsError):
-                client.admin.create_topic(topic, partitions=3 if topic == "orders" else 1)
+        create_topics(client)
 
         print(f"exported {export(client, orders)} new orders")
         print(f"exported {export(client, orders)} new orders the second time")

@@ -4,6 +4,9 @@ A user may change their mind, and the last vote counts. The processor keeps each
 in tables. Tables and offsets are committed together, so a crash neither doubles nor loses a vote. A user is told as
 soon as the vote is acknowledged: from then on no failure can lose it.
 
+That needs neither Redis nor locks. The key is the user, so one task gets all votes of a user, one after the other. Each
+task adds only to its own tally, and a reader adds the tallies up. A web server reads them from a view, in its memory.
+
     python docs/examples/likes.py [--bootstrap HOST:PORT] [--users 1000000]
 """
 
