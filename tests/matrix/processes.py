@@ -10,6 +10,7 @@ import argparse
 import os
 import subprocess
 import sys
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -33,7 +34,16 @@ def install_source_tree(python: Path) -> None:
 def run_tests(python: Path) -> subprocess.CompletedProcess[str]:
     command = [python, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-m", "not release", *TESTS]
     settings = os.environ | {"LOGEION_BUILD": "plain", "LOGEION_REQUIRE_ALL": "1"}
-    return subprocess.run(command, cwd=ROOT, env=settings, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    # Runs that end together would both delete the old folders in pytest's shared directory, and one would fail.
+    with tempfile.TemporaryDirectory() as folder:
+        return subprocess.run(
+            [*command, "--basetemp", folder],
+            cwd=ROOT,
+            env=settings,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
 
 
 def main() -> int:
