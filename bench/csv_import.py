@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-from bench.harness import report, systems
+from bench.harness import commands, report, systems
 
 FLAGS = "--input csv --key-column order --type amount=number --transaction -o json"
 
@@ -25,21 +23,10 @@ def publish(bootstrap: str, file: Path, rows: int) -> tuple[int, float, float]:
         out.write("order;customer;amount\n")
         out.writelines(f"{n:010};customer {n % 997};{n % 500},50-\n" for n in range(rows))
     command = [sys.executable, "-m", "logeion", "produce", f"rows-{rows}", str(file), *FLAGS.split(), "-b", bootstrap]
-    peak_kib = 0
-    before = os.times()
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
-        while process.returncode is None:
-            # The peak that wait4 reports would include the memory of this process, from before the exec.
-            status = Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2]
-            peak_kib = int(status.split()[0]) if status else peak_kib
-            try:
-                process.wait(0.02)
-            except subprocess.TimeoutExpired:
-                continue
-        said = process.communicate()[0]
-    if process.returncode or json.loads(said)["records"] != rows:
+    run = commands.measure(command)
+    if run.exit_code or json.loads(run.output)["records"] != rows:
         sys.exit(f"the command has not published {rows} rows")
-    return rows, sum(os.times()[2:4]) - sum(before[2:4]), peak_kib / 1024
+    return rows, run.cpu_s, run.peak_mib
 
 
 def main() -> None:

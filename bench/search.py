@@ -7,16 +7,13 @@ takes over a tenth more memory, or over twelve times the CPU. It also times `kca
 from __future__ import annotations
 
 import argparse
-import os
 import shutil
-import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 import logeion
-from bench.harness import report, systems
+from bench.harness import commands, report, systems
 
 # One order in so many has the text that is searched.
 RARE = 1000
@@ -32,22 +29,6 @@ def fill(bootstrap: str, topic: str, count: int) -> None:
                 producer.send(topic, value, b"customer-%d" % (n % 997))
 
 
-def measure(command: list[str]) -> tuple[bytes, float, float, float]:
-    """The command's output, its seconds, its CPU seconds and its peak MiB."""
-    peak_kib, before, began = 0, os.times(), time.monotonic()
-    with tempfile.TemporaryFile() as out, subprocess.Popen(command, stdout=out) as process:
-        while process.returncode is None:
-            # The peak that wait4 reports would include the memory of this process, from before the exec.
-            status = Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2]
-            peak_kib = int(status.split()[0]) if status else peak_kib
-            try:
-                process.wait(0.02)
-            except subprocess.TimeoutExpired:
-                continue
-        out.seek(0)
-        return out.read(), time.monotonic() - began, sum(os.times()[2:4]) - sum(before[2:4]), peak_kib / 1024
-
-
 def run_tasks(bootstrap: str, count: int) -> dict[str, tuple[float, float, float]]:
     topic, ours = f"orders-{count}", [sys.executable, "-m", "logeion"]
     fill(bootstrap, topic, count)
@@ -60,7 +41,7 @@ def run_tasks(bootstrap: str, count: int) -> dict[str, tuple[float, float, float
         tasks["kcat and grep"] = ["sh", "-c", f"kcat -C -e -q -b {bootstrap} -t {topic} | grep Kiel"]
     figures = {}
     for name, command in tasks.items():
-        said, seconds, cpu_s, mib = measure(command)
+        _, said, seconds, cpu_s, mib = commands.measure(command)
         if not (said.startswith(b"%d records" % count) if name == "copy" else said.count(b"\n") == -(-count // RARE)):
             sys.exit(f"{name} has a wrong result for {count} records")
         figures[name] = seconds, cpu_s, mib
