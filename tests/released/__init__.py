@@ -1,4 +1,4 @@
-"""What each release has offered and written. CONTRIBUTING.md states the two promises that these tests keep."""
+"""The data that each release has written. CONTRIBUTING.md promises that it keeps opening."""
 
 import pytest
 

@@ -8,6 +8,7 @@ The processor was written against commit c6cf3d73. Do not change it: the samples
 from __future__ import annotations
 
 import os
+import re
 from decimal import Decimal
 from pathlib import Path
 
@@ -30,7 +31,7 @@ class Sale(msgspec.Struct):
 
 
 sales, totals = Topic("sales", key=str, value=Sale, codec="avro"), Topic("totals", key=str, value=int)
-jobs = Topic("jobs", value=int)
+jobs, checkpoints = Topic("jobs", value=int), Topic("shop-checkpoints")
 shop = streams.Processor("shop", idle=None)
 counts = shop.table("counts", key=str, value=int)
 
@@ -68,7 +69,7 @@ def write(folder: Path) -> None:
         with client.producer() as producer:
             for number in range(10):
                 producer.send(jobs, number).result()
-            with client.queue(jobs, group="mail", max_jobs=10) as queue:
+            with client.queue(jobs, group="mail", max_jobs=10, safe=False) as queue:
                 for job in [queue.poll(WAIT_S) for _ in range(10)]:
                     if job.value % 2 == 0:
                         job.accept().result()
@@ -93,6 +94,8 @@ def check(folder: Path) -> None:
         process_sales(client, nodes, ("ada", 4, 2), ("bob", 8, 600))
         assert read_values(sales) == [Sale(1), Sale(2), Sale(4), Sale(8)]
         assert read_values(totals) == [7, -3], "the window and the timer"
+        graces = {grace for value in read_values(checkpoints) for grace in re.findall(rb"grace=\d+", value or b"")}
+        assert len(graces) == 1, "the window keeps its stored grace, so the release can take its state back"
         assert sorted(pyarrow.parquet.read_table(folder / "export")["amount"].to_pylist()) == [1, 2, 4, 8]
         unfinished = []
         with client.queue(jobs, group="mail", until="end") as queue:

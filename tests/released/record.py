@@ -1,8 +1,7 @@
-"""`make record-release`: stores the surface of this commit, and a sample of each kind of its data."""
+"""`make record-release`: stores a sample of each kind of this commit's data."""
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 import tarfile
@@ -12,9 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.harness.broker import running_broker
 from tests.released import applications, copies, databases, topics
-from tests.released.surface import describe_surface
 
 SAMPLES = Path(__file__).with_name("samples")
 LAUNCHER_FILES = ("log", "ready", "ready.json")
@@ -37,8 +34,6 @@ KINDS = {
 
 
 def record_release(commit: str, into: Path) -> None:
-    with tempfile.TemporaryDirectory() as folder, running_broker(Path(folder)) as broker:
-        (into / f"{commit}.json").write_text(json.dumps(describe_surface(broker), sort_keys=True) + "\n")
     for name, kind in KINDS.items():
         with tempfile.TemporaryDirectory() as folder:
             kind.write(Path(folder))
