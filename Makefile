@@ -28,6 +28,7 @@ LIMITS ?= bench.limits bench.large_requests bench.large_work bench.neighbours be
 MARKS ?= not release
 # The tests of compiled modules, and those whose nodes meet foreign clients and faults.
 COMPILED_TESTS := $(addprefix tests/,access actors authentication cluster interop log steering testing wire)
+UPGRADE_TESTS := tests/soak/test_upgrade.py tests/soak/test_member_deploy.py
 ifdef GATEWAYS
 export LOGEION_NODE__GATEWAYS := $(GATEWAYS)
 endif
@@ -155,7 +156,7 @@ long-tests: tools compile ## the tests that CI leaves out: long runs and whole m
 	$(PY) -m tests.manual.downloads trino
 	$(PY) -m tests.harness.peers fetch mysql
 	LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[dev,test-drivers]'
-	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
+	$(PYTEST) -m release $(addprefix --ignore ,$(UPGRADE_TESTS)) $(TESTS)
 
 .PHONY: types
 types: install ## what a user's type checker sees of the built wheel: everything has a type
@@ -273,8 +274,8 @@ securing: install ## secure a running cluster of three nodes under load
 	$(PY) -m tests.soak.securing
 
 .PHONY: upgrades
-upgrades: compile ## upgrade a cluster of each release under load, with wheels and the manual's steps
-	$(PY) -m pytest tests/soak/test_upgrade.py
+upgrades: compile ## upgrade a cluster of each release under load, with wheels and the manual's steps; deploy members of 0.6.0 to this code and back
+	$(PY) -m pytest $(UPGRADE_TESTS)
 
 .PHONY: rolling
 rolling: compile ## one rolling upgrade and ten rolling restarts under load
@@ -335,7 +336,7 @@ release-check: compile ## hours of checks, each recorded with its commit: PARTS=
 	$(PY) -m tests.release $(PARTS)
 
 .PHONY: record-release
-record-release: install ## store this commit's public names and samples of its data in tests/released, for the two promises
+record-release: install ## store samples of this commit's data in tests/released, which later commits must open
 	$(PY) -m tests.released.record
 
 .tools/release/.installed: .ci/dist-requirements.txt

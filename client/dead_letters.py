@@ -12,6 +12,7 @@ from logeion.wire.acls import Operation
 from logeion.wire.records import Record as RawRecord
 
 from . import clock
+from .address_secrets import remove_address_secrets
 from .admin.queue_setup import (
     LETTER_BYTES,
     LETTERS_KEPT_MS,
@@ -49,9 +50,9 @@ class LetterWriter:
             await self._cluster.retrying(lambda: self._check_may_write(topic), what=f"metadata of {topic!r}")
         except (errors.TopicAuthorizationFailedError, errors.PolicyViolationError) as error:
             raise errors.ConfigError(
-                f"safe=True: this client cannot keep dead letters in topic {topic!r} ({said(error)}). It needs the "
-                f"WRITE permission there. It also needs CREATE, unless an administrator runs `logeion topic create "
-                f"{shlex.quote(topic)} --config retention.ms={LETTERS_KEPT_MS}`. Or choose another dead_letter_topic"
+                f"this client needs the WRITE permission on topic {topic!r} for its dead letters. It also needs "
+                f"CREATE, unless an administrator runs `logeion topic create {shlex.quote(topic)} --config "
+                f"retention.ms={LETTERS_KEPT_MS}`. Or choose another dead_letter_topic ({said(error)})"
             ) from error
         self._prepared = topic
 
@@ -88,13 +89,15 @@ class LetterWriter:
             self._known_until[topic] = clock.now() + KNOWN_S if topic == self._prepared else math.inf
         if self._producer is None:
             size = self._cluster.settings.get("max_request_size", LETTER_BYTES)
-            self._producer = await Producer(self._cluster, linger_ms=0, max_request_size=size).__aenter__()
+            producer = Producer(self._cluster, linger_ms=0, max_request_size=size, raise_on_failure=False)
+            producer.is_held = False  # only the letter's own record waits for it
+            self._producer = await producer.__aenter__()
         source = self._cluster.metadata.topics.get(where.topic)
         exception, text = acknowledgement_reason(error) or ("", "")
         if isinstance(error, RejectError) and text:
             exception = ""  # a reason that the handler gave, as for ``job.reject``
         if isinstance(error, DecodeError) and (error.where, error.raw.offset) == (where, fetched.offset):
-            text = str(error)
+            text = remove_address_secrets(str(error))
         else:
             text = format_place(where, fetched.offset) + ": ".join(filter(None, (exception, text)))
         death = Death(self._group, text, exception, attempts, len(source.partitions) if source else 0)

@@ -63,6 +63,10 @@ class DeadlineError(ClientError):
     """A request or a whole call had no result in time."""
 
 
+class OpenTransactionError(DeadlineError):
+    """Internal: a transaction that was open at the start of a read to the end has not ended in time."""
+
+
 class BufferFullError(ClientError):
     """The producer's buffer (``buffer_memory``) is full of unacknowledged records."""
 
@@ -99,8 +103,9 @@ class LockLostError(ClientError):
 class RejectError(ClientError):
     """Raise this in a handler of ``run`` to give its record up without a retry. The dead letter has the message.
 
-    A consumer needs ``safe=True`` for that. Without it, this error ends ``run`` as any other does. For a queue's job it
-    means ``job.reject``.
+    Without a group, or with ``safe=False``, this error ends a consumer's ``run`` as any other does. It is also an
+    ordinary error in a consumer's loop, in ``run_consumer`` and in a processor. For a queue's job it means
+    ``job.reject``.
     """
 
     def __init__(self, message: str = "", hint: str = "") -> None:

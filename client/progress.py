@@ -30,6 +30,7 @@ class ReadProgress:
         "finished",
         "gathered",
         "handed",
+        "left_behind",
         "settled",
         "sought",
         "start",
@@ -50,12 +51,20 @@ class ReadProgress:
         self.committed: int = -1
         self.settled: int = start  # the start or the last commit: after an aborted transaction, reading returns here
         self.sought: int = -1  # the offset of the seek that made this ReadProgress, until the next commit
+        # (first, end) of the finished records that a seek has left without a commit. Their sends may still fail.
+        self.left_behind: tuple[int, int] | None = None
         # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this ReadProgress.
         self.stored: tuple[int, str, int] | None = None
 
     def inherit_committed_offset(self, before: ReadProgress) -> None:
         """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
         self.committed = before.committed if before._floor <= before.committed else -1
+
+    def inherit_uncommitted_records(self, before: ReadProgress) -> None:
+        """Notes the records that were finished before a seek, and are not committed."""
+        self.left_behind = before.left_behind
+        if before.has_uncommitted_records:
+            self.left_behind = max(before.first_uncommitted, before._floor), before.finished
 
     def mark_start_committable(self) -> None:
         """Makes the next commit include the start, even if no record comes."""
@@ -72,12 +81,14 @@ class ReadProgress:
         """Notes that the records which the program has not got will be fetched again."""
         self.on_batches_fetched(max(self.handed, self.gathered), -1)
 
-    def without_unfinished_records(self) -> ReadProgress:
-        """A copy for reading the unfinished records again. What is reported to this one later does not count for it."""
+    def without_records_from(self, offset: int) -> ReadProgress:
+        """A copy for reading again from ``offset``. What is reported to this one later does not count for it."""
         anew = copy.copy(self)
         anew._reached, anew._fetched, anew._skipped, anew._skips = self.committable_offset, (-1, -1), (-1, -1), set()
-        anew.handed = anew.gathered = self.finished
-        anew.asked = min(self.asked, self.finished)
+        if self.finished > offset:
+            anew._reached = anew.finished = offset
+        anew.handed = anew.gathered = anew.finished
+        anew.asked = min(self.asked, anew.finished)
         return anew
 
     def mark_skipped(self, offset: int) -> None:
@@ -121,6 +132,18 @@ class ReadProgress:
         return self.finished > self.settled
 
     @property
+    def first_uncommitted(self) -> int:
+        """Where the records begin that no commit has covered, also those from before a seek."""
+        return self.settled if self.left_behind is None else min(self.settled, self.left_behind[0])
+
+    def first_left_behind(self, offset: int) -> int | None:
+        """The first uncommitted record from ``offset`` on that was finished before a seek to a later one."""
+        if self.left_behind is None:
+            return None
+        offset = max(offset, self.left_behind[0])
+        return offset if offset < min(self.left_behind[1], self.start) else None
+
+    @property
     def has_unused_seek(self) -> bool:
         """Whether nothing was finished or committed since the seek."""
         return 0 <= self.sought == self.finished == self.settled
@@ -137,4 +160,4 @@ class ReadProgress:
         """Notes that the group has this offset."""
         self.begin_commit(offset)
         self.settled = self.committed = offset
-        self.stored = None
+        self.stored = self.left_behind = None

@@ -107,8 +107,9 @@ class ProducerSettings(TypedDict, total=False):
     """Maps a key to a partition: ``"murmur2"`` as Java's client does, ``"crc32"`` as librdkafka does, or your own
     function. Default: ``"murmur2"``."""
     raise_on_failure: bool
-    """With ``True``, ``flush``, ``close`` and the end of ``with`` raise the error of a failed record that the program
-    has not looked at. Otherwise such a failure is only logged. Default: ``False``."""
+    """``flush``, ``close`` and the end of ``with`` raise the error of a failed record that the program has not looked
+    at. With ``False`` they only log it. It is still the failure of the handler or loop that has sent the record.
+    Default: on, but off with a ``transactional_id``."""
     key_serializer: Callable[[Any], bytes | None]
     """Turns a key into bytes. It applies to topics that are given as a str, not to a ``Topic``."""
     value_serializer: Callable[[Any], bytes | None]
@@ -137,10 +138,11 @@ class FetchSettings(TypedDict, total=False):
     of its partitions. Default: ``33_554_432``."""
     auto_offset_reset: Literal["earliest", "latest", "none"]
     """Where to read without a committed offset, or if the position is no longer in the log. ``"none"`` raises an error.
-    Default: the oldest record if retention has deleted the position, else ``"latest"``."""
+    Default: the oldest record in a group and with ``until="end"``. Other consumers go to the end, but to the oldest
+    record if retention has deleted the position."""
     isolation_level: Literal["read_uncommitted", "read_committed"]
-    """With ``"read_committed"`` the records of open and aborted transactions are left out. Default:
-    ``"read_uncommitted"``."""
+    """With ``"read_uncommitted"`` the consumer also gets the records of open and aborted transactions. Default:
+    committed records only, except for the low-level ``consumer()``."""
     client_rack: str
     """The consumer's rack. If the cluster allows it, the consumer reads from a replica in this rack."""
 
@@ -172,31 +174,31 @@ class ConsumerSettings(FetchSettings, total=False):
     """The default size limit of a batch of ``batches()``. Default: ``500``."""
     partition_assignment_strategy: Sequence[str]
     """For the classic protocol: the assignors, by preference. With ``"cooperative-sticky"`` alone, members go on
-    reading during a rebalance. Unless you set this, so do members with ``safe=True``. Default:
+    reading during a rebalance. They also do unless you set this, or ``safe=False``. Default:
     ``("range", "cooperative-sticky")``."""
     until: Literal["end"] | None
     """With ``"end"`` a loop ends where the partitions ended when the consumer started. ``auto_offset_reset`` is then
     ``"earliest"`` unless you set it. Without this option a loop waits for new records."""
     safe: bool
-    """With ``True``, ``run`` retries a record whose handler raises. It waits for the end of an outage, and makes a dead
-    letter of a bad record. It needs a group. ``auto_offset_reset`` is then ``"earliest"`` unless you set it. Rebalances
-    move only the partitions that change their member, also in a loop. Default: ``False``."""
+    """In a group, ``run`` retries a record whose handler raises. It waits for the end of an outage, and makes a dead
+    letter of a bad record. Rebalances move only the partitions that change their member, also in a loop. With
+    ``False``, ``run`` ends at the first error, and a rebalance revokes all partitions. Default: on in a group."""
     max_attempts: int
-    """With ``safe``: a record becomes a dead letter after this many failed calls, at least 2. Calls in an outage do not
-    count. Default: ``3``."""
+    """In a group's ``run``, a record becomes a dead letter after this many failed calls, at least 2. Calls in an outage
+    do not count. With ``until="end"`` each call counts, and ``run`` raises the last error. Default: ``3``."""
     retry_delays_ms: Sequence[float]
-    """With ``safe``: the waits after a record's failed calls. The last one repeats. Default:
+    """In a group's ``run``, the waits after a record's failed calls. The last one repeats. Default:
     ``(100, 500, 2500, 5000)``."""
     dead_letter_topic: str
-    """With ``safe``: the topic of the dead letters, instead of ``dlq.<group>``. ``run`` creates it if it is missing."""
+    """The topic of a group's dead letters, instead of ``dlq.<group>``. ``run`` creates it at the first letter."""
 
 
 class QueueSettings(TypedDict, total=False):
     """Settings of a queue's worker."""
 
     safe: bool
-    """With ``True`` the queue gets what it lacks of these: retries with backoff, whole dead letters in the topic
-    ``dlq.<group>``, and read_committed. ``False`` only turns off the warning about a queue that drops jobs."""
+    """The worker gives the queue what it lacks of these: retries with backoff, whole dead letters in the topic
+    ``dlq.<group>``, and read_committed. With ``False`` it takes the queue as it is. Default: ``True``."""
     max_jobs: int
     """The most jobs that the worker holds: those that run, and those fetched with them. Default: ``1``."""
     job_timeout_ms: int
@@ -208,7 +210,8 @@ class QueueSettings(TypedDict, total=False):
     """The size limit of a fetch response. Default: ``8_388_608``."""
     until: Literal["end"] | None
     """With ``"end"`` the queue stops once no job waits that was there at its start. It leaves jobs that wait for a
-    retry, or that other workers hold. Without this option a loop waits for new jobs."""
+    retry, or that other workers hold. ``run`` then raises the error of a job whose latest attempt has failed. Without
+    this option a loop waits for new jobs."""
 
 
 class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySettings, total=False):

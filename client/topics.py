@@ -111,11 +111,12 @@ class Topic(Generic[K, V]):
     not msgspec's, such as ``Meta(gt=0)``. Another writer's ``timestamp-nanos`` is truncated to microseconds in a
     ``datetime``; the commands and the console show it as a number, with all digits.
 
-    If a whole Avro key or value is a ``Decimal``, the client writes Avro's length prefix, and Confluent's serializers
-    use none. The client, the commands and the console read both forms. They misread only a number without a prefix
-    whose first byte equals its prefix, such as 5.12 to 7.67 at scale 2. ``logeion produce`` gives such a number one
-    more byte, which a key's partition depends on. If the schema has further properties, as Kafka Connect's does, the
-    commands expect no prefix, and the client expects one.
+    Avro gives a single ``Decimal`` a length prefix, and Confluent's serializers use none. So that type is refused as a
+    whole value; for a topic that has such values, add ``| int``. As a whole key it gets the prefix, and a warning.
+    The client, the commands and the console read both forms. They misread only a number without a prefix whose first
+    byte equals its prefix, such as 5.12 to 7.67 at scale 2. ``logeion produce`` gives such a number one more byte,
+    which a key's partition depends on. If the schema has further properties, as Kafka Connect's does, the commands
+    expect no prefix, and the client expects one.
 
     Consumers and queues also read records that name their schema by a GUID in a header. kafkajs's registry client does
     not say which Protobuf message a record holds, so Logeion reads it as the first message of its file.
@@ -221,6 +222,8 @@ class Topic(Generic[K, V]):
             for part, kind in (("key", key), ("value", value))
             if codec not in ("json", "msgpack") and kind is not bytes and kind is not str
         }
+        for part, schema in self.schemas.items():
+            schema.check_usable_as(part)
         self._encode_key, self.decode_key = self._key_or_value_coders("key", converts=True)
         self._encode_value, self._decode_value = self._key_or_value_coders("value", converts=True)
 

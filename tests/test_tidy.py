@@ -36,7 +36,6 @@ MAY_CATCH_ALL = re.compile(
     r"|logeion/streams/(machine|cluster/tails)\.py"  # on_error decides about what a handler or a class raises
     r"|actors/mirror/(job|local)\.py"  # one mirror's failure does not end the others
     r"|client/queues/(handlers|reasons)\.py"  # a job's failure does not end its worker
-    r"|client/stop_signals\.py"  # after SIGTERM the process exits, whatever its run has raised
     r"|client/database/sql\.py"  # one record's on_commit hook does not drop those of the others
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program
     r"|client/(net/authentication|producer/(deliveries|sender)|blocking/(producer|log_relay|handler_threads))\.py"
@@ -345,6 +344,8 @@ def test_pure_modules_import_no_input_output_clock_or_chance() -> None:
 LINUX = Path("logeion/host/linux.py")
 # Libraries that do on Linux alone what they are used for.
 ONLY_IN_HOST = {"ctypes", "setproctitle"}
+# The client may not import ``host``. This module calls only what each C library has, and falls back without it.
+PORTABLE_USES = {(Path("client/process_end.py"), "ctypes")}
 
 
 def test_only_one_module_uses_what_only_linux_has() -> None:
@@ -366,7 +367,7 @@ def test_only_one_module_uses_what_only_linux_has() -> None:
                 found += [str(module) for module in modules if module in ONLY_IN_HOST]
             if isinstance(node, ast.Constant) and str(node.value).startswith(("/proc/", "/sys/")):
                 found.append(str(node.value))
-            used += [f"{path}:{node.lineno}: {name}" for name in found]
+            used += [f"{path}:{node.lineno}: {name}" for name in found if (path, name) not in PORTABLE_USES]
     assert used == []
 
 

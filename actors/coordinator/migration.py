@@ -22,6 +22,9 @@ from .members import ConsumerMember
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, convert_struct
 from .step import Known, Now, Step, Token
 
+# How the notes of our client's incremental members begin. Such members need none where the coordinator assigns.
+INCREMENTAL_NOTE = b"logeion:"
+
 
 def upgrade_to_consumer_group(classic: ClassicGroup, known: Known, now: Now, step: Step) -> ConsumerGroup:
     """The consumer group of the same members. Raises ``ValueError`` with the reason if there cannot be one.
@@ -54,7 +57,7 @@ def _upgrade_member(classic: ClassicGroup, old: ClassicMember, known: Known) -> 
         subscription, assignment = decode_subscription(metadata), decode_assignment(old.assignment)
     except ValueError as error:
         raise ValueError(f"the metadata of member {old.member_id} cannot be read: {error}") from error
-    if assignment.user_data:
+    if assignment.user_data and not assignment.user_data.startswith(INCREMENTAL_NOTE):
         raise ValueError("the members' assignor adds its own data to assignments")
     member = convert_struct(
         old, ConsumerMember, rack_id=subscription.rack, subscribed_topics=sorted(set(subscription.topics))

@@ -24,7 +24,7 @@ from ..settings import ClientSettings, validate_settings
 from ..topics import TopicName, topic_name_of
 from .access import Access
 from .controller import REQUEST
-from .letter_sources import UNKNOWN_REQUEST, default_dead_letter_topic, describe_letter_source
+from .letter_sources import UNKNOWN_REQUEST, default_dead_letter_topic, describe_letter_source, is_before_first_letter
 from .letters import DeadLetter, newest_dead_letters
 from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
@@ -300,6 +300,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
         ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
         of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
+        A consumer group that has not made ``dlq.<name>`` yet has none.
         """
         if limit < 1:
             raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
@@ -455,12 +456,14 @@ def _raise_if_error(answer: object, about: str) -> None:
 
 
 async def find_letters_topic(admin: Admin, name: str) -> str:
-    """The topic that the queue's setting names; else the default topic, if that exists. Raises ConfigError."""
+    """The topic that the queue's setting names; else the default one, if it exists or may come. Raises ConfigError."""
     with contextlib.suppress(*UNKNOWN_REQUEST):
         for setting in await admin.queue_configs(name):
             if setting.name == DEAD_LETTER_TOPIC and setting.value:
                 return setting.value
     topic = default_dead_letter_topic(name)
+    if await is_before_first_letter(admin, name, topic):
+        return topic
     try:
         await admin.topic(topic)
     except (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError):

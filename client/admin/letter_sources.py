@@ -23,6 +23,7 @@ class LetterSource(NamedTuple):
     topic: str
     is_queue: bool
     reads: frozenset[str]
+    has_topic: bool = True  # a group makes its topic at its first letter
 
     @property
     def owner(self) -> str:
@@ -51,11 +52,25 @@ async def describe_letter_source(admin: Queues, name: str, topic: str, *, to_lis
     """A group that does not exist reads nothing. ``to_list`` needs no permission on it. Raises LogeionError."""
     with contextlib.suppress(*[errors.GroupAuthorizationFailedError] * to_list):
         with contextlib.suppress(errors.GroupIdNotFoundError):
-            return LetterSource(name, topic, False, frozenset(await fetch_topics_of_group(admin, name)))
+            reads = frozenset(await fetch_topics_of_group(admin, name))
+            return LetterSource(name, topic, False, reads, not await is_before_first_letter(admin, name, topic))
         with contextlib.suppress(errors.GroupIdNotFoundError, *UNKNOWN_REQUEST):
             await admin.queue(name)
             return LetterSource(name, topic, True, frozenset(at.topic for at in await admin.queue_backlog(name)))
     return LetterSource(name, topic, False, frozenset())
+
+
+async def is_before_first_letter(admin: Queues, name: str, topic: str) -> bool:
+    """Whether this is a consumer group's default topic, and the group has not made it yet. Raises LogeionError."""
+    if topic != default_dead_letter_topic(name):
+        return False
+    with contextlib.suppress(errors.GroupIdNotFoundError, errors.TopicAuthorizationFailedError):
+        try:
+            await admin._cluster.topic(topic, fresh=True)
+        except errors.UnknownTopicOrPartitionError:
+            await admin.group(name)
+            return True
+    return False
 
 
 async def fetch_topics_of_group(admin: Queues, name: str) -> set[str]:

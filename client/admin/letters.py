@@ -72,11 +72,13 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def newest_dead_letters(
-    cluster: Cluster, source: LetterSource, limit: int, unpack: Unpack = decode_batch
+    cluster: Cluster, source: LetterSource, limit: int, unpack: Unpack = decode_batch, *, wait: bool = True
 ) -> list[DeadLetter]:
     """At most ``limit`` letters, the newest first. Raises LogeionError."""
+    if not source.has_topic:
+        return []
     topic = source.topic
-    logs, done = await fetch_offset_ranges(cluster, topic), None
+    logs, done = await fetch_offset_ranges(cluster, topic, wait=wait), None
     with contextlib.suppress(GroupAuthorizationFailedError):
         done = await GroupOffsets(cluster).fetch_offsets(progress_group_id(source.name))
     found: list[DeadLetter] = []

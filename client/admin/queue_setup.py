@@ -145,7 +145,8 @@ class QueueSetup:
         known, own = {setting.name for setting in found}, _group_overrides(found)
         if DEAD_LETTER_TOPIC not in known:
             reason = "this cluster has no dead letters, which need Logeion or Apache Kafka 4.4"
-            raise errors.ConfigError(f"queue {self._group!r} cannot be made safe: {reason}")
+            way_out = "A worker with safe=False takes the queue as it is, which drops jobs that keep failing"
+            raise errors.ConfigError(f"queue {self._group!r} cannot be made safe: {reason}. {way_out}")
         if RETRY_DELAY not in known:
             log.warning(
                 "queue %r: this cluster has no %s, so failed jobs are retried at once", self._group, RETRY_DELAY

@@ -88,10 +88,16 @@ def decode_batch(batch: memoryview, header: BatchHeader) -> list[Record]:
     return decode_batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
 
 
-async def fetch_offset_ranges(cluster: Cluster, topic: str) -> dict[TopicPartition, Placed]:
-    """The start and the end of each partition, before a processor's open transaction. Raises KafkaError."""
+async def fetch_offset_ranges(cluster: Cluster, topic: str, *, wait: bool) -> dict[TopicPartition, Placed]:
+    """The start and the end of each partition. Raises KafkaError and DeadlineError.
+
+    With ``wait`` the call waits for the open transactions of processors. Else the partitions end before those.
+    """
     partitions = [TopicPartition(topic, row.index) for row in (await cluster.topic(topic, fresh=True)).partitions]
-    return await resolve_target_offsets(cluster, partitions, Place(), committed=True)
+    logs = await resolve_target_offsets(cluster, partitions, Place(), committed=not wait)
+    async with Consumer(cluster, isolation_level="read_committed") as reader:
+        await reader.wait_for_transactions({where: log.end for where, log in logs.items()})
+    return logs
 
 
 def parse_dead_letter(record: Record, source: LetterSource) -> Letter | None:
@@ -127,8 +133,10 @@ class Redrive:
         to: str | None,
         unpack: Unpack = decode_batch,
         together: int = TOGETHER,
+        *,
+        wait: bool = True,
     ) -> None:
-        self._cluster, self._source, self._to = cluster, source, to
+        self._cluster, self._source, self._to, self._wait = cluster, source, to, wait
         self._unpack, self._together = unpack, together
         self._sent: Counter[str] = Counter()
         self._empty = 0
@@ -137,6 +145,8 @@ class Redrive:
         """Sends at most ``limit`` letters; a ``dry_run`` only counts them. Raises LogeionError."""
         if self._to is not None:
             await self._cluster.topic(self._to, fresh=True)
+        if not self._source.has_topic:
+            return Redriven({}, 0)
         if dry_run:
             return await self._resend_or_count(limit, None)
         lock = GroupLock(self._cluster, progress_group_id(self._source.name), f"redrive of {self._source.owner}")
@@ -148,8 +158,9 @@ class Redrive:
         group = progress_group_id(self._source.name)
         done = await GroupOffsets(self._cluster).fetch_offsets(group)
         size = 1  # the first letter goes alone, because an earlier redrive may have stopped at it
+        logs = await fetch_offset_ranges(self._cluster, self._source.topic, wait=self._wait)
         async with Producer(self._cluster) as producer:
-            for where, (start, _, end) in (await fetch_offset_ranges(self._cluster, self._source.topic)).items():
+            for where, (start, _, end) in logs.items():
                 offset = done.get(where, -1)
                 async for letters in self._read_dead_letters(where, offset if start <= offset <= end else start, end):
                     while letters:

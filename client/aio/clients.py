@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
 from ..arguments import with_argument_checks
+from ..asyncio_exit import flush_after_sigterm
 from ..consumer.forgotten import Collectable, Finalizer
 from ..consumer.member import Callback
 from ..errors import ClosedError
@@ -15,7 +16,6 @@ from ..net.cluster import Cluster, build_standalone_cluster
 from ..producer.producer import Producer as CoreProducer
 from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, reject_settings_dict, validate_settings
-from ..stop_signals import flush_after_sigterm
 from ..topics import Topic
 from .subscriber import Subscriber, to_topic_objects, transaction_source_for
 
@@ -44,9 +44,12 @@ class OpenClients:
         self._all.discard(client)
 
     async def close(self, *, flush: bool, raising: bool = True) -> None:
-        """Closes all of them, even if one of them raises. Without ``raising``, failed records are only logged."""
+        """Closes all of them, even if one of them raises. Without ``raising``, failed records are only logged.
+
+        The producers come last: handlers and callbacks may still send.
+        """
         async with contextlib.AsyncExitStack() as ends:
-            for client in self._all:
+            for client in sorted(self._all, key=lambda client: not isinstance(client, CoreProducer)):
                 if isinstance(client, CoreProducer):
                     client.failures.raises &= raising
                     ends.push_async_callback(client.close, flush=flush)
@@ -172,8 +175,8 @@ class Producer(CoreProducer):
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.
 
-        A warning with their number is logged, unless ``told`` says that the caller has logged one. With
-        ``raise_on_failure`` the call then raises as ``flush`` does.
+        A warning with their number is logged, unless ``told`` says that the caller has logged one. The call then
+        raises as ``flush`` does.
         """
         try:
             await super().close(flush=flush, told=told)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import inspect
 from collections.abc import Callable
 from typing import Any
@@ -12,6 +11,7 @@ from .. import clock
 from ..consumer.dispatcher import OnEnd, enter_handler, log
 from ..consumer.life import CANCELLED_S
 from ..consumer.mailboxes import Entry
+from ..handler_context import HandlerContexts, own_app_context
 from ..queues.django_connections import AsyncDjangoScope
 from ..queues.handlers import check_handler_result
 
@@ -20,14 +20,15 @@ BLOCKS_S, WARN_S = 0.005, 1.0
 
 
 class HandlerTasks:
-    """Each task has a copy of the context in which this object was made."""
+    """Each task has its own context, made from the one in which this object was made."""
 
     on_end: OnEnd
 
     def __init__(self, handler: Callable[[Any], object], group: str) -> None:
         self.cancel_s: float = CANCELLED_S
         self._handler, self._group = handler, group
-        self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
+        self._loop, self._contexts = asyncio.get_running_loop(), HandlerContexts(for_threads=False)
+        self._context = self._contexts.make_context()  # of the callbacks
         self._tasks: dict[Entry, asyncio.Task[None]] = {}
         self._entries: dict[asyncio.Task[None], Entry] = {}
         self._cancelled: set[Entry] = set()
@@ -36,15 +37,18 @@ class HandlerTasks:
         self._turn = asyncio.Lock()
         self._django = AsyncDjangoScope()
 
+    def make_room(self) -> bool:
+        return True
+
     def start(self, entry: Entry) -> None:
-        task = self._tasks[entry] = self._loop.create_task(self._handle(entry), context=self._context.copy())
+        task = self._tasks[entry] = self._loop.create_task(self._handle(entry), context=self._contexts.make_context())
         self._entries[task] = entry
         task.add_done_callback(self._on_task_done, context=self._context)
 
     async def _handle(self, entry: Entry) -> None:
         span = enter_handler(self._group, entry)
         try:
-            with self._django:
+            with self._django, own_app_context():
                 result = self._handler(entry.record) if self._is_async else await self._call_plain(entry)
                 if inspect.isawaitable(result):
                     result = await result

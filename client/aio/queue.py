@@ -19,18 +19,22 @@ from ..consumer.closing import Closing
 from ..dead_letters import LetterWriter
 from ..errors import ClosedError, LockLostError
 from ..forks import warn_close_after_fork
+from ..handler_context import HandlerContexts
 from ..net.cluster import Cluster
 from ..queues.django_connections import AsyncDjangoScope
 from ..queues.ending import Ending
+from ..queues.failed_jobs import FailedJobs
 from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt, log_failed_jobs
+from ..queues.job_sends import QueueSends
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
 from ..queues.reasons import acknowledgement_reason
 from ..queues.worker import Worker
 from ..registry.readers import Readers, SchemaNeededError
-from ..stop_signals import stop_task_on_sigterm
+from ..stop_signals import LoopSource, StoppableLoop, on_loop, stop_task_on_sigterm
 from ..topics import DecodeError, Topic
+from ..work import SENDS_S
 from .clients import OpenClients
 from .subscriber import to_topic_objects
 
@@ -46,6 +50,8 @@ class Queue(Generic[K, V]):
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
     while it is at that limit. Leaving its ``async with``, ``close`` or the end of its client closes the queue.
+
+    In the main thread, SIGTERM ends a loop after its current job, and then the program, as it does ``run``.
     """
 
     def __init__(
@@ -63,7 +69,6 @@ class Queue(Generic[K, V]):
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in to_topic_objects(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings, blocking=run is not None)
         self._source = Ending(cluster, self._worker, group, list(self._topics)) if self._worker.to_end else self._worker
-        self._home = Home(cluster, self._worker, run, group)
         self._readers = Readers(cluster)
         self._reads = {name: self._readers.decoder_for_topic(topic) for name, topic in self._topics.items()}
         # The jobs whose schemas are being fetched keep their locks: Apache Kafka counts each release as an attempt.
@@ -71,6 +76,9 @@ class Queue(Generic[K, V]):
         self._letters = LetterWriter(cluster, self._group)
         self._closing = Closing("queue")
         self._warned = False
+        self.failed_jobs: FailedJobs = FailedJobs(is_kept=self._worker.to_end)
+        self._sends = QueueSends(group, self.failed_jobs)
+        self._home = Home(cluster, self._worker, run, group, self._sends)
         # A burst saves changes of threads, which asyncio does not have. ``Ending`` must see each job.
         self._has_bursts = run is not None and self._worker.machine.max_jobs > 1 and not self._worker.to_end
 
@@ -88,21 +96,30 @@ class Queue(Generic[K, V]):
         if self._open_clients is not None:
             self._open_clients.add(self)
 
-    async def __aiter__(self) -> AsyncIterator[Job[K, V]]:
+    def __aiter__(self) -> AsyncIterator[Job[K, V]]:
+        self._sends.enter()
+        block = StoppableLoop(LoopSource(lambda home: on_loop(home, self.stop)(), lambda: self._closing.begun))
+        return block.end_with(self._iter_jobs(block))
+
+    async def _iter_jobs(self, block: StoppableLoop) -> AsyncIterator[Job[K, V]]:
         crashes.register_reader(self._group, asyncio.current_task())
-        job = await self.poll(None)
-        while job is not None:
-            yield job
-            job = None if self.stopped else await self.poll(None)
+        async with block:
+            job = await self.poll(None)
+            while job is not None:
+                yield job
+                job = None if self.stopped else await self.poll(None)
 
     async def run(self, handler: Callable[[Job[K, V]], Awaitable[object]]) -> None:
         """Calls ``handler`` with each job, in up to ``max_jobs`` tasks, until the queue is stopped.
 
-        A job is accepted when the handler returns. If the handler raises, or the record cannot be decoded, the error is
-        logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
+        A job is accepted when the handler has returned, and its sends have succeeded. If one of those fails, or the
+        record cannot be decoded, the error is logged, the job is released, and the loop goes on.
+
+        Raises ConfigError, KafkaError, RegistryError, ClosedError.
+        With ``until="end"``, the call ends by raising the error of a job whose latest attempt has failed.
 
         In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
-        seconds for the running jobs, and ends the program with the exit code 143.
+        seconds for the running jobs, and ends the program. The process dies of the signal after its clean-up.
         """
         check_handler(handler, may_await=True)
         crashes.register_reader(self._group, asyncio.current_task())
@@ -110,7 +127,7 @@ class Queue(Generic[K, V]):
         django = AsyncDjangoScope()
 
         async def handle_job(job: Job[K, V]) -> None:
-            with guard_job_attempt(self._group, job, django, failures):
+            with guard_job_attempt(self._group, job, django, failures, self.failed_jobs):
                 result = handler(job)
                 check_handler_result(await result if inspect.isawaitable(result) else result)
 
@@ -121,15 +138,17 @@ class Queue(Generic[K, V]):
                 task.cancel()
 
         try:
-            with log_failed_jobs(self._group) as failures:
+            with log_failed_jobs(self._group, asyncio.get_running_loop()) as failures:
                 async with stop_task_on_sigterm(self.stop, cancel_jobs), asyncio.TaskGroup() as tasks:
+                    contexts = HandlerContexts(for_threads=False)  # from the context of this block
                     while (job := await self.next_readable()) is not None:
-                        running.add(tasks.create_task(handle_job(job)))
+                        running.add(tasks.create_task(handle_job(job), context=contexts.make_context()))
         except ExceptionGroup as group:
             first = group.exceptions[0]
             raise first from first.__cause__
         finally:
             await django.close()
+        self.failed_jobs.raise_first_error()
 
     async def next_readable(self) -> Job[K, V] | None:
         """Internal: like ``poll(None)``, but the errors of single jobs are only logged."""
@@ -147,6 +166,8 @@ class Queue(Generic[K, V]):
         Raises KafkaError, DecodeError (the job is released), RegistryError (the job is kept), and ClosedError
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
+        if self._home.run is None:
+            self._sends.enter()
         return await self._poll_job(timeout, logs=False)
 
     async def _poll_job(self, timeout: float | None, *, logs: bool) -> Job[K, V] | None:
@@ -166,6 +187,7 @@ class Queue(Generic[K, V]):
                 if not logs or not isinstance(error, Exception):
                     raise
                 log.exception("queue %r: %s cannot be read, and is released", self._group, lock)
+                self.failed_jobs.add((*lock.source.tp, lock.first), error)
                 continue
             if job is not None:
                 if self._has_bursts and lock.delivery_count == 1:
@@ -192,7 +214,9 @@ class Queue(Generic[K, V]):
 
     def _decode_job(self, lock: Lock) -> Job[K, V]:
         assert lock.record is not None
-        return Job(self._home, lock, self._reads[lock.source.topic](lock.source.tp, lock.record))
+        job = Job(self._home, lock, self._reads[lock.source.topic](lock.source.tp, lock.record))
+        self._sends.on_job_handed_out(lock)
+        return job
 
     async def _fetch_schema(self, needed: SchemaNeededError, until: float | None) -> bool:
         """Whether the schema has come before ``until``, and before ``stop``."""
@@ -274,6 +298,8 @@ class Queue(Generic[K, V]):
     async def _close(self) -> None:
         while self._waiting:
             self._worker.release_undelivered_job(self._waiting.pop())
+        await self._worker.wait_for_outcomes(lambda: not self._sends.awaited, SENDS_S)
+        self._sends.close()
         await self._worker.close()
         await self._letters.close()
         if self._open_clients is not None:

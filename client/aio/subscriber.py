@@ -32,9 +32,12 @@ from ..consumer.groupless import Groupless
 from ..consumer.handout import Ends, Gathered, Handout, refused_during_run
 from ..consumer.joining import create_member
 from ..consumer.life import Event, Life, State
+from ..consumer.loop_stop import LoopStop
 from ..consumer.member import LAST_COMMIT_S, Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
 from ..consumer.tasks import cancel_and_wait, start_unlogged_task
+from ..consumer.unfinished import Unfinished
+from ..consumer.unused_options import UnusedOptions
 from ..dead_letters import LetterWriter
 from ..errors import ArgumentError, ClosedError
 from ..forks import warn_close_after_fork
@@ -46,7 +49,7 @@ from ..producer.transaction_offsets import TransactionSource
 from ..queues.handlers import check_handler
 from ..registry.readers import Readers
 from ..settings import ConsumerSettings, FetchSettings, validate_settings
-from ..stop_signals import stop_task_on_sigterm
+from ..stop_signals import StoppableLoop, stop_task_on_sigterm
 from ..topics import DecodeError, Record, Topic, TopicName, raw_topic
 from .handler_tasks import HandlerTasks
 from .safety import parse_safety
@@ -87,13 +90,19 @@ class Batch(list[Record[K, V]]):
 class Subscriber(Generic[K, V]):
     """Reads records: iterate over the subscriber. A record counts as finished when the loop asks for the next one.
 
+    With a group, a record's sends must have succeeded too. The loop raises the error of a send that the program has not
+    looked at, and goes back to its record. A new loop begins at the record that the last one has left unfinished.
+
     With a group, finished records are committed every ``auto_commit_interval_ms``, before a partition is revoked, and
     on close. With ``enable_auto_commit=False`` only ``commit`` commits. A loop that does not ask for the next record
     within ``max_poll_interval_ms`` loses its partitions. The callbacks get lists of TopicPartition and may be
     coroutine functions.
 
+    In the main thread, SIGTERM ends a loop after its current record or batch, and then the program, as it does ``run``.
+
     Without a group all partitions are read. Partitions that are added later are read from their beginning.
-    With ``until="end"`` a loop ends at the offsets where the partitions ended when the consumer started.
+    With ``until="end"`` a loop ends at the offsets where the partitions ended when the consumer started. It waits
+    for the transactions that were open then, and raises DeadlineError after ``default_api_timeout_ms``.
     """
 
     def __init__(
@@ -114,7 +123,8 @@ class Subscriber(Generic[K, V]):
         self._readers = Readers(cluster)
         self._group: str | None = taken.get("group_id")
         self._until_end = taken.get("until") == "end"
-        if self._until_end or taken.get("safe"):
+        taken.setdefault("isolation_level", "read_committed")
+        if self._until_end or self._group is not None:
             taken.setdefault("auto_offset_reset", "earliest")
         self._reset = taken.get("auto_offset_reset", "latest")
         self._at_end = False
@@ -136,6 +146,7 @@ class Subscriber(Generic[K, V]):
         self._assigner: Member | Groupless
         callbacks = on_assigned, on_revoked, on_lost
         check_callbacks(callbacks)
+        self._unused_options = UnusedOptions(taken, callbacks)
         if self._group is not None:
             self.member = create_member(cluster, self._consumer, self._group, list(self._topics), taken, callbacks)
             self._life, self._assigner = self.member.life, self.member
@@ -143,6 +154,12 @@ class Subscriber(Generic[K, V]):
             self._life = Life(float("inf"), clock.now())
             self._assigner = Groupless(cluster, self._consumer, self._life, self._topics, self._reset)
         self._handout = Handout(self._consumer, self._life, self._readers, topics, self._group)
+        is_manual = self.member is not None and not self.member.auto_commit
+        self._unfinished = Unfinished(self._consumer, self._handout, self._life, commits_itself=is_manual)
+        if self.member is not None:
+            self.member.commits.sends = self._unfinished
+        is_lookup = self._until_end and self._group is None
+        self._loop_stop = LoopStop(self._handout, self._life, self.closing, is_lookup=is_lookup)
         telemetry.LAG.add_source(self._lag_samples)
 
     async def __aenter__(self) -> Subscriber[K, V]:
@@ -170,7 +187,9 @@ class Subscriber(Generic[K, V]):
     async def _start_partition_assignment(self) -> None:
         """The part of the start that needs the brokers."""
         if self._until_end and self._consumer.ends is None:
-            self._consumer.ends = await self.end_offsets()
+            self._consumer.ends = await self._consumer.offsets_at(
+                await self._find_partitions(), LATEST, uncommitted=True
+            )
         if isinstance(self._assigner, Member):
             self._assigner.start()
         else:
@@ -194,19 +213,24 @@ class Subscriber(Generic[K, V]):
         self._assigner.subscribe(topic.name for topic in topics)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        records = self._iter_records()
+        self._unfinished.enter()
+        block = self._loop_stop.new_block(None, self._commit_before_end)
+        records = block.end_with(self._iter_records(block))
         return records if telemetry.tracer is None else TracedLoop(records, self._spans, self._spans.begin_record_span)
 
-    async def _iter_records(self) -> AsyncGenerator[Record[K, V], None]:
+    async def _iter_records(self, block: StoppableLoop) -> AsyncGenerator[Record[K, V], None]:
         self.usable()
         crashes.register_reader(self._group, asyncio.current_task())
-        with self.closing:
-            while True:
-                for record in self.fetched():
-                    yield record
-                await self.fill()
-                if self._at_end:
-                    return
+        async with block:
+            if self._unfinished.on_loop():
+                await self._unfinished.restart()
+            with self.closing:
+                while True:
+                    for record in self.fetched():
+                        yield record
+                    await self.fill()
+                    if self._at_end:
+                        return
 
     @with_argument_checks
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> AsyncIterator[Batch[K, V]]:
@@ -214,22 +238,33 @@ class Subscriber(Generic[K, V]):
 
         A batch holds the records that arrive within ``max_wait`` seconds of its first one.
         """
-        batches = self._iter_batches(max_records, max_wait)
+        self._unfinished.enter()
+        block = self._loop_stop.new_block(None, self._commit_before_end)
+        batches = block.end_with(self._iter_batches(block, max_records, max_wait))
         return batches if telemetry.tracer is None else TracedLoop(batches, self._spans, self._spans.begin_batch_span)
 
-    async def _iter_batches(self, max_records: int | None, max_wait: float) -> AsyncGenerator[Batch[K, V], None]:
+    async def _iter_batches(
+        self, block: StoppableLoop, max_records: int | None, max_wait: float
+    ) -> AsyncGenerator[Batch[K, V], None]:
         self.usable()
         crashes.register_reader(self._group, asyncio.current_task())
-        with self.closing:
-            while batch := await self.next_batch(max_records, max_wait):
-                yield batch
+        async with block:
+            if self._unfinished.on_loop():
+                await self._unfinished.restart()
+            with self.closing:
+                while batch := await self.next_batch(max_records, max_wait):
+                    yield batch
 
     @with_argument_checks
-    async def batch(self, max_records: int | None = None, max_wait: float = 0.2) -> Batch[K, V]:
-        """The next batch, of at least one record; an empty one only ``at_end``.
+    def batch(self, max_records: int | None = None, max_wait: float = 0.2) -> Coroutine[Any, Any, Batch[K, V]]:
+        """Await it for the next batch, of at least one record; an empty one only ``at_end``.
 
         No record is lost to an error or a cancellation: records gathered by then are in the next batch.
         """
+        self._unfinished.on_poll()  # not in the coroutine, which ``wait_for`` may run in another task
+        return self._next_batch_in_span(max_records, max_wait)
+
+    async def _next_batch_in_span(self, max_records: int | None, max_wait: float) -> Batch[K, V]:
         self._spans.end_span()
         batch = await self.next_batch(max_records, max_wait)
         self._spans.begin_batch_span(batch)
@@ -277,26 +312,31 @@ class Subscriber(Generic[K, V]):
         """Calls ``handler`` with each record, in up to ``concurrency`` tasks at once, and in order for each key.
 
         A key's records in one partition run one after the other. Records without a key have no order. A record is
-        finished when its handler returns. No commit passes an unfinished record, so a crash repeats those behind it.
+        finished when its handler has returned, and its sends have succeeded. A failed send that the handler has not
+        looked at is its error. No commit passes an unfinished record, so a crash repeats those behind it.
 
-        With the consumer's setting ``safe=True``, a record whose handler raises is retried, and its key waits. It
-        becomes a dead letter if it fails ``max_attempts`` times while other records succeed. It does so at once if the
-        handler raises RejectError, or if it cannot be decoded. In an outage the retries go on until they succeed.
+        In a group, a record whose handler raises is retried, and its key waits. It becomes a dead letter if it fails
+        ``max_attempts`` times while other records succeed. It does so at once if the handler raises RejectError, or if
+        it cannot be decoded. In an outage the retries go on until they succeed. With ``until="end"``, only RejectError
+        makes a letter: the call raises a record's error after ``max_attempts`` calls, and a DecodeError at once.
 
-        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without ``safe=True``,
-        a handler's error ends the call, and is raised. So is each error that a loop would raise. A handler that takes
-        longer than ``max_poll_interval_ms`` is cancelled, and the call raises DeadlineError. A cancellation cancels the
-        handlers, and waits for them. The next ``run`` or loop begins at each partition's oldest unfinished record.
+        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without a group, or with
+        ``safe=False``, a handler's first error ends the call, and is raised. So is each error that a loop would raise.
+        A handler that takes longer than ``max_poll_interval_ms`` is cancelled, and the call raises DeadlineError. A
+        cancellation cancels the handlers, and waits for them. The next ``run`` or loop begins at each partition's
+        oldest unfinished record.
 
         Meanwhile a seek, a transaction with this consumer, and another loop raise ConfigError. Only ``on_assigned`` may
         seek, in its new partitions. ``commit`` commits the finished records. A paused partition begins no handler.
 
         In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
-        seconds for the running handlers, and ends the program with the exit code 143.
+        seconds for the running handlers, and ends the program. The process dies of the signal after its clean-up.
         """
         check_handler(handler, may_await=True, owner="consumer")
         self._spans.end_span()
         crashes.register_reader(self._group, asyncio.current_task())
+        if self._unfinished.on_loop():
+            await self._unfinished.restart()
         async with stop_task_on_sigterm(self.stop, self._abandon_handlers):
             if (error := await self._run_handlers(HandlerTasks(handler, self._group or ""), concurrency)) is not None:
                 raise error
@@ -308,6 +348,9 @@ class Subscriber(Generic[K, V]):
             raise ConfigError(f"concurrency={concurrency}: at least 1 handler must run")
         self.usable()
         self._cluster.check_here()
+        if self._dispatcher is None:
+            await self._unfinished.wait_for_sends(None)  # of an earlier loop
+            self._unfinished.check()
         if self.closing.begun:
             return None
         self._refuse_during_run("another run()")
@@ -330,14 +373,18 @@ class Subscriber(Generic[K, V]):
                 error = await dispatcher.run()
         finally:
             self._dispatcher = None
-        if self.member is not None and not self.closing.begun:
-            try:
-                await self.member.commit_automatically(LAST_COMMIT_S)
-            except LogeionError as failure:
-                log.info("a commit of group %r failed and will be repeated: %s", self._group, failure)
+        await self._commit_before_end()
         if error is None:
             self._is_stop_wanted = False
         return error
+
+    async def _commit_before_end(self) -> None:
+        if self.member is not None and not self.closing.begun:
+            try:
+                await self.member.wait_for_sends()
+                await self.member.commit_automatically(LAST_COMMIT_S)
+            except LogeionError as failure:
+                log.info("a commit of group %r failed and will be repeated: %s", self._group, failure)
 
     async def _read_for_handlers(self) -> bool:
         with self.closing:
@@ -428,7 +475,9 @@ class Subscriber(Generic[K, V]):
         Raises fetch errors, RegistryError and ClosedError.
         """
         until = None if timeout_s is None else clock.now() + timeout_s
+        self._unused_options.on_read(is_run=self._is_running)
         async with self.closing.interrupt_on_close():
+            self._unfinished.check()
             try:
                 self._cluster.check_here()
                 if not self._started:
@@ -450,6 +499,9 @@ class Subscriber(Generic[K, V]):
                 if not isinstance(error, ClosedError):
                     telemetry.READ_ERRORS.add(1, self._group or "", telemetry.error_type_label(error))
                 raise
+            if self._unfinished.failed:
+                self._at_end = False
+                self._unfinished.check()
 
     async def _fill_buffer(self, idle: bool) -> None:
         self._at_end = False
@@ -460,6 +512,8 @@ class Subscriber(Generic[K, V]):
                 if isinstance(error, UnknownTopicOrPartitionError) or not retry_advice(error).retry:
                     raise
                 return  # an outage: the next read tries again
+        if self._handout.dead is not None and not self._handout.dead_letter_topic_of(self._handout.dead[0].tp):
+            self._handout.dead = None  # only ``run`` makes this letter, and a loop raises the error
         if self._handout.dead is not None:
             self._handout.skip_dead_lettered_record(
                 *await self._run_shielded(self._send_to_dead_letter_topic, *self._handout.dead)
@@ -476,6 +530,7 @@ class Subscriber(Generic[K, V]):
                 await self.member.wait_until_readable()
                 await self._fetch_records_or_schema(idle=True)
                 if self._has_read_all:
+                    await self._unfinished.wait_for_sends(self._cluster.deadline_s)
                     final = await self._run_shielded(self._await_stable_assignment)
                     self._at_end = self._has_read_all and final == self.assignment
 
@@ -502,10 +557,6 @@ class Subscriber(Generic[K, V]):
     def at_end(self) -> bool:
         """Whether the last read has found that a consumer with ``until="end"`` has no more records."""
         return self._at_end
-
-    def watch_fetches(self, on_fetched: Callable[[TopicPartition, memoryview], None]) -> None:
-        """Internal: sets ``Consumer.on_fetched``."""
-        self._consumer.on_fetched = on_fetched
 
     async def _fetch_records_or_schema(self, *, idle: bool) -> None:
         if (lacking := self._handout.lacking) is not None:
@@ -547,9 +598,6 @@ class Subscriber(Generic[K, V]):
 
     async def _send_to_dead_letter_topic(self, position: Position, error: DecodeError) -> tuple[Position, DecodeError]:
         topic = self._topics[error.where.topic].dead_letters
-        if not topic and self._safety is not None:
-            topic = self._safety.topic
-            log.error("%s. The record becomes a dead letter in topic %r", error.message, topic)
         await self._letters.write(topic, error.where, error.raw, error)
         telemetry.DEAD_LETTERS.add(1, self._group or "", error.where.topic)
         return position, error
@@ -589,10 +637,13 @@ class Subscriber(Generic[K, V]):
     async def end_offsets(self, *partitions: TopicPartition) -> dict[TopicPartition, int]:
         """The offset after the last record of these partitions (default: all of the consumer's topics).
 
-        With ``isolation_level="read_committed"`` a partition ends where its first open transaction begins. Raises
+        Except with "read_uncommitted", a partition ends here where its first open transaction begins. Raises
         KafkaError: UnknownTopicOrPartitionError for a topic that does not exist.
         """
         self.closing.raise_if_closed()
+        return await self._consumer.offsets_at(await self._find_partitions(*partitions), LATEST)
+
+    async def _find_partitions(self, *partitions: TopicPartition) -> list[TopicPartition]:
         wanted = list(partitions)
         for name in dict.fromkeys(tp.topic for tp in partitions) or self._topics:
             info = await self._wait_for_topic(name)
@@ -601,7 +652,7 @@ class Subscriber(Generic[K, V]):
         for tp in partitions:
             if not 0 <= tp.partition < len(self._cluster.metadata.topic(tp.topic).partitions):
                 raise UnknownTopicOrPartitionError(f"topic {tp.topic!r} has no partition {tp.partition}")
-        return await self._consumer.offsets_at(wanted, LATEST)
+        return wanted
 
     async def _wait_for_topic(self, name: str) -> TopicInfo:
         # A broker may hear of a new topic a moment after its creation.
@@ -668,6 +719,8 @@ class Subscriber(Generic[K, V]):
     async def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
 
+        It first waits for their sends, and raises the error of one that the program has not looked at.
+
         In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records. A
         handler's own record follows within ``auto_commit_interval_ms`` of its end, also without automatic commits.
         Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
@@ -676,7 +729,7 @@ class Subscriber(Generic[K, V]):
         if self.commits_current:
             self.finish()
         if self.member is not None:
-            await self.member.commit_finished_records()
+            await self.member.commit_finished_records(is_step=self.commits_current)
 
     async def commit_to(self, ends: Ends | None) -> None:
         """Internal: ``commit`` without the records that were handed out after a batch, whose ``ends`` these are."""
@@ -691,7 +744,7 @@ class Subscriber(Generic[K, V]):
                 limits[tp] = end
             elif self.commits_current:
                 position.progress.mark_finished(handed)
-        await self.member.commit_finished_records(ends=limits)
+        await self.member.commit_finished_records(limits, is_step=self.commits_current)
 
     async def committed(self) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty without a group."""
@@ -821,6 +874,7 @@ class Subscriber(Generic[K, V]):
     async def _disconnect(self) -> None:
         await self._consumer.close()
         await self._letters.close()
+        self._unfinished.close()
         self._dispatch_event(Event.END)
 
 

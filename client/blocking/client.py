@@ -165,7 +165,7 @@ class Client:
 
         See ``QueueSettings`` for the settings. Raises ConfigError.
 
-        ``safe=True`` and ``logeion queue setup`` set these values where the group has none, and create the topic:
+        A worker and ``logeion queue setup`` set these values where the group has none, and create the topic:
 
         - ``share.retry.delay.ms``: 10000;
         - ``errors.deadletterqueue.topic.name``: ``dlq.<group>``, with a checksum if a topic cannot have that name;
@@ -173,7 +173,7 @@ class Client:
         - ``share.isolation.level``: read_committed.
 
         A dead-letter topic that exists already needs ``errors.deadletterqueue.group.enable=true``, and must not be
-        compacted. The client warns once of a queue without dead letters, if it may describe the group's settings.
+        compacted. A worker with ``safe=False`` skips this setup.
 
         A new queue begins at the oldest record because the client sets the group's ``share.auto.offset.reset``. It does
         not if the group exists, or has its own value.
@@ -222,7 +222,7 @@ class Client:
         )  # fmt: skip
 
     def close(self) -> None:
-        """Flushes and closes the client's producers, closes its consumers and queues, and disconnects."""
+        """Closes the client's consumers and queues, flushes and closes its producers, and disconnects."""
         self._close(None)
 
     def _close(self, kind: object) -> None:
@@ -232,7 +232,8 @@ class Client:
         # Every producer and consumer is closed even if closing another one raises (in a rebalance callback, say).
         with contextlib.ExitStack() as ends:
             ends.callback(lambda: self._background.run_close_unless_forked(self._cluster.close()))
-            for client in list(self._made):
+            # The producers end last: handlers and callbacks may still send.
+            for client in sorted(self._made, key=lambda made: not isinstance(made, Producer)):
                 if isinstance(client, Producer):
                     ends.callback(client.leave, kind)
                 else:

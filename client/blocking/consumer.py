@@ -19,19 +19,21 @@ from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
 from ..consumer.tasks import await_shielded, start_unlogged_task
+from ..errors import ClosedError
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..queues.handlers import check_handler
 from ..settings import StandaloneConsumerSettings, reject_settings_dict, validate_settings
 from ..stop_signals import stop_on_sigterm
 from ..topics import Record, Topic
+from ..work import SENDS_S
 from .background import Background, log, register_open_client, start_own_cluster, unregister_client
 from .handler_threads import HandlerThreads
 
 K = TypeVar("K")
 V = TypeVar("V")
 # The steps of closing have their own deadlines; this one is for a background loop too busy to reach them.
-CLOSE_S = 10.0
+CLOSE_S = 10.0 + SENDS_S
 
 
 class Batch(list[Record[K, V]]):
@@ -59,14 +61,22 @@ class Batch(list[Record[K, V]]):
 class Consumer(Generic[K, V], Collectable):
     """Reads records: iterate over the consumer. A record counts as finished when the loop asks for the next one.
 
+    In a group, a record's sends must have succeeded too. A loop or ``poll`` raises the error of a send that the program
+    has not looked at, and goes back to its record. A new loop begins at the record that the last one has left
+    unfinished, also after ``break``.
+
     Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
     Leaving its ``with`` or closing the client closes it and commits the finished records. Use a consumer in one thread
     only; ``close`` and ``stop`` may come from any thread. Rebalance callbacks run on other threads, one at a time.
 
+    In the main thread, SIGTERM ends a loop after its current record or batch, unless the program has a handler for it.
+    The loop then raises SystemExit, as ``run`` does.
+
     A member of a group is also closed when it is garbage collected. That happens in the background, so prefer ``with``.
 
-    A group without committed offsets begins where ``auto_offset_reset`` says. With "latest" the consumer commits that
-    position, so the group also gets the records that arrive while its members are down. The consumer waits for offsets
+    The consumer gets committed records only. Without a group it is a live view, and begins at the end. A group begins
+    at the oldest record wherever it has no committed offset. With ``auto_offset_reset="latest"`` it begins at the end,
+    and commits that position, so it also gets the records that arrive while its members are down. It waits for offsets
     that another client has committed in an open transaction. For a topic that does not exist yet, it logs a warning and
     waits. It notices new topics within 2 seconds and new partitions within 30, also without a group, and reads them
     from their start.
@@ -78,7 +88,8 @@ class Consumer(Generic[K, V], Collectable):
     ``group_protocol="consumer"``, members go on reading the partitions that they keep in a rebalance.
 
     With ``until="end"``, a member of a group ends when it has read its own partitions and no rebalance is under way.
-    With "read_committed" a partition ends where its first open transaction begins.
+    At such an end the consumer waits for the transactions that were open at its start, and logs which. It raises
+    DeadlineError if one holds it up for ``default_api_timeout_ms``.
 
     Some errors stop one partition, such as a corrupt batch or a missing permission. The consumer first returns the
     records that it has fetched, and then raises the error. If the program continues, the consumer retries that
@@ -88,7 +99,7 @@ class Consumer(Generic[K, V], Collectable):
     OffsetOutOfRangeError until the program seeks. Otherwise it resumes:
 
     - from the oldest record, if retention has deleted the offset, unless you have set "latest";
-    - where ``auto_offset_reset`` says, if the offset is beyond the log's end;
+    - where a consumer without a committed offset begins, if the offset is beyond the log's end;
     - from the first offset that differs, if an unclean election has lost records that were read (KIP-320);
     - from the start, if the topic was deleted and recreated.
 
@@ -212,6 +223,12 @@ class Consumer(Generic[K, V], Collectable):
         crashes.register_reader(self._watched_group)
         self._mark_started()
 
+    def _before_loop(self) -> None:
+        self._before_read()
+        self._polls_directly = False
+        if self._core._unfinished.on_loop():
+            self._background.run_and_wait(self._core._unfinished.restart())
+
     def _mark_started(self) -> None:
         if not self._started:
             self._core.closing.raise_if_closing()
@@ -227,8 +244,8 @@ class Consumer(Generic[K, V], Collectable):
     def __iter__(self) -> Iterator[Record[K, V]]:
         self._core.usable()
         try:
-            with self._core.closing:
-                self._before_read()
+            with self._core._loop_stop.new_block(self._background.loop), self._core.closing:
+                self._before_loop()
                 while True:
                     records = self._core.fetched()
                     yield from (
@@ -250,8 +267,8 @@ class Consumer(Generic[K, V], Collectable):
         """
         self._core.usable()
         try:
-            with self._core.closing:
-                self._before_read()
+            with self._core._loop_stop.new_block(self._background.loop), self._core.closing:
+                self._before_loop()
                 core, run = self._core, self._background.run_and_wait
                 while batch := core.full_batch(max_records) or run(core.next_batch(max_records, max_wait)):
                     yield from self._spans.iter_in_spans(
@@ -264,16 +281,18 @@ class Consumer(Generic[K, V], Collectable):
         """Calls ``handler`` with each record, in up to ``concurrency`` threads at once, and in order for each key.
 
         A key's records in one partition run one after the other. Records without a key have no order. A record is
-        finished when its handler returns. No commit passes an unfinished record, so a crash repeats those behind it.
+        finished when its handler has returned, and its sends have succeeded. A failed send that the handler has not
+        looked at is its error. No commit passes an unfinished record, so a crash repeats those behind it.
 
-        With the consumer's setting ``safe=True``, a record whose handler raises is retried, and its key waits. It
-        becomes a dead letter if it fails ``max_attempts`` times while other records succeed. It does so at once if the
-        handler raises RejectError, or if it cannot be decoded. In an outage the retries go on until they succeed.
+        In a group, a record whose handler raises is retried, and its key waits. It becomes a dead letter if it fails
+        ``max_attempts`` times while other records succeed. It does so at once if the handler raises RejectError, or if
+        it cannot be decoded. In an outage the retries go on until they succeed. With ``until="end"``, only RejectError
+        makes a letter: the call raises a record's error after ``max_attempts`` calls, and a DecodeError at once.
 
-        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without ``safe=True``,
-        a handler's error ends the call, and is raised. So is each error that a loop would raise. The call first waits
-        for the running handlers, also after KeyboardInterrupt. The next ``run`` or loop begins at each partition's
-        oldest unfinished record.
+        Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without a group, or with
+        ``safe=False``, a handler's first error ends the call, and is raised. So is each error that a loop would raise.
+        The call first waits for the running handlers, also after KeyboardInterrupt. The next ``run`` or loop begins at
+        each partition's oldest unfinished record.
 
         If a handler takes longer than ``max_poll_interval_ms``, the call raises DeadlineError without waiting for it.
         Its thread goes on, and until it ends another ``run`` raises ConfigError.
@@ -283,12 +302,11 @@ class Consumer(Generic[K, V], Collectable):
         A paused partition begins no handler.
 
         In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
-        seconds for the running handlers, and raises ``SystemExit(143)``.
+        seconds for the running handlers, and raises SystemExit. The process dies of the signal after its clean-up.
         """
         check_handler(handler, may_await=False, owner="consumer")
         self._core.usable()
-        self._before_read()
-        threads = HandlerThreads(handler, self._group, self._background.loop)
+        self._before_loop()
         running: list[asyncio.Task[Any]] = []
 
         async def run_handlers() -> BaseException | None:
@@ -296,6 +314,7 @@ class Consumer(Generic[K, V], Collectable):
             return await self._core._run_handlers(threads, concurrency)
 
         with stop_on_sigterm(self.stop, self._abandon_handlers):
+            threads = HandlerThreads(handler, self._group, self._background.loop)  # with the context of this block
             try:
                 error = self._background.run_and_wait(run_handlers())
             finally:
@@ -341,17 +360,21 @@ class Consumer(Generic[K, V], Collectable):
             self._core.closing.raise_if_closing()
             with self._core.closing:
                 self._before_read()
+            self._core._unfinished.on_poll()
             self._polls_directly = telemetry.tracer is None and self._watched_group is None
         record = self._handout.next_record()
         if record is not None and self._polls_directly:
             return record
         until = None if timeout is None else clock.now() + timeout
         while record is None:
-            with self._core.closing:
+            try:
                 self._background.run_and_wait(self._core.fill(None if until is None else until - clock.now()))
+            except ClosedError:  # after SIGTERM, the body of a loop must still finish what it has gathered
+                if not self._core.closing.refuses_reads:
+                    raise
             # What has arrived may not be a record to hand out yet: its schema may have to be fetched first.
             record = self._core.take()
-            if (until is not None and clock.now() >= until) or self._core.closing.begun or self._core.at_end:
+            if (until is not None and clock.now() >= until) or self._core.closing.refuses_reads or self._core.at_end:
                 break
         if record is not None:
             self._spans.begin_record_span(record)
@@ -381,13 +404,15 @@ class Consumer(Generic[K, V], Collectable):
     def end_offsets(self, *partitions: TopicPartition) -> dict[TopicPartition, int]:
         """The offset after the last record of these partitions (default: all of the consumer's topics).
 
-        With ``isolation_level="read_committed"`` a partition ends where its first open transaction begins. Raises
+        Except with "read_uncommitted", a partition ends here where its first open transaction begins. Raises
         KafkaError: UnknownTopicOrPartitionError for a topic that does not exist.
         """
         return self._background.run_and_wait(self._core.end_offsets(*partitions))
 
     def commit(self) -> None:
         """Commits all records handed out so far, including the current one.
+
+        It first waits for their sends, and raises the error of one that the program has not looked at.
 
         In a rebalance callback, during ``run``, and once ``close`` has begun, it commits only the finished records. A
         handler's own record follows within ``auto_commit_interval_ms`` of its end, also without automatic commits.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import queue
 import threading
 from collections import deque
@@ -11,8 +10,9 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import clock
-from ..consumer.dispatcher import OnEnd, enter_handler
+from ..consumer.dispatcher import OnEnd, enter_handler, log
 from ..consumer.mailboxes import Entry
+from ..handler_context import HandlerContexts, own_app_context
 from ..queues.django_connections import DjangoScope, close_all_connections
 from ..queues.handlers import check_handler_result
 
@@ -21,7 +21,7 @@ JOIN_S = 5.0
 
 
 class HandlerThreads:
-    """Each call has a copy of the context in which this object was made.
+    """Each call has its own context, made from the one in which this object was made.
 
     A thread is started only when all others are busy, because each may open a connection to a database. The threads
     are daemons, so that one that hangs does not keep the process alive.
@@ -32,29 +32,37 @@ class HandlerThreads:
     def __init__(self, handler: Callable[[Any], object], group: str, loop: asyncio.AbstractEventLoop) -> None:
         self.cancel_s: float = 0.0
         self._handler, self._group, self._loop = handler, group, loop
-        self._context = contextvars.copy_context()
+        self._contexts = HandlerContexts(for_threads=True)
         self._django = DjangoScope(has_own_context=True)
         self._threads: list[threading.Thread] = []
         self._busy = 0
         self._work: queue.SimpleQueue[Entry | None] = queue.SimpleQueue()
         self._ended: deque[tuple[Entry, BaseException | None]] = deque()
-        self._is_report_due = False
+        self._is_report_due = self._has_warned = False
+
+    def make_room(self) -> bool:
+        if self._busy < len(self._threads):
+            return True
+        thread = threading.Thread(target=self._serve, name=f"logeion-handler-{self._busy + 1}", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:  # the system's limit of threads
+            if not self._threads:
+                raise
+            if not self._has_warned:
+                self._has_warned = True
+                log.warning("run() goes on with %d threads, fewer than its concurrency: %s", self._busy, error)
+            return False
+        self._threads.append(thread)
+        return True
 
     def start(self, entry: Entry) -> None:
-        if self._busy == len(self._threads):
-            thread = threading.Thread(target=self._serve, name=f"logeion-handler-{self._busy + 1}", daemon=True)
-            try:
-                thread.start()
-            except RuntimeError as error:  # the system's limit of threads
-                self._loop.call_soon(self.on_end, entry, error)
-                return
-            self._threads.append(thread)
         self._busy += 1
         self._work.put(entry)
 
     def _serve(self) -> None:
         while (entry := self._work.get()) is not None:
-            self._ended.append((entry, self._context.copy().run(self._handle, entry)))
+            self._ended.append((entry, self._contexts.make_context().run(self._handle, entry)))
             if not self._is_report_due:
                 self._is_report_due = True
                 self._loop.call_soon_threadsafe(self._report)
@@ -64,7 +72,7 @@ class HandlerThreads:
         span, failure = None, None
         try:
             span = enter_handler(self._group, entry)
-            with self._django:
+            with self._django, own_app_context():
                 result = self._handler(entry.record)
             if result is not None:
                 check_handler_result(result, "consumer")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 import threading
 import time
 from collections import deque
@@ -23,8 +24,9 @@ from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..forks import register_for_fork, used_after_fork_error, warn_close_after_fork
 from ..net.cluster import Cluster
 from ..producer.accumulator import Staged
-from ..producer.batches import Failure, OutgoingBatch
+from ..producer.batches import OutgoingBatch
 from ..producer.deliveries import RecordMetadata, build_record_metadata, end_span
+from ..producer.failures import identify_handling, name_record
 from ..producer.producer import Producer as Core
 from ..producer.producer import format_unsent_records
 from ..producer.record_bytes import (
@@ -38,6 +40,7 @@ from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..registry.registered import UnregisteredError
 from ..settings import StandaloneProducerSettings, validate_settings
 from ..topics import Topic
+from ..work import Failure, caller_id, hold_send, loops, works
 from .background import (
     Background,
     exit_flush_timeout_s,
@@ -69,9 +72,9 @@ class _NoCondition:
 class SendFuture(msgspec.Struct, eq=False):
     """The result of sending one record.
 
-    An error that the program does not get by ``result``, ``exception`` or an errback is logged. Callbacks run on the
-    client's own thread, so they must not call anything of the client that waits. They see the context
-    variables of the call that added them.
+    An error that the program does not get by ``result``, ``exception`` or an errback is logged, and ``flush`` raises
+    it. Callbacks run on the client's own thread, so they must not call anything of the client that waits. They see the
+    context variables of the call that added them.
     """
 
     _condition: ClassVar[_NoCondition] = _NoCondition()
@@ -83,6 +86,8 @@ class SendFuture(msgspec.Struct, eq=False):
     _index: int = -1
     _failure: Failure | None = None  # of a record that is in no batch
     _waiting: list[_Notify] | None = None  # until the record is in a batch
+    is_watched: bool = False
+    """Internal: whether the record has an errback."""
 
     def __repr__(self) -> str:
         return object.__repr__(self)
@@ -141,6 +146,7 @@ class SendFuture(msgspec.Struct, eq=False):
         if not callable(callback):
             coerce_argument("callback", callback, Callable)
         producer = self._producer
+        self.is_watched |= for_errors
         producer._added.append(_Callback(self, callback, args, for_errors, copy_context() or None))
         # A staged record needs no wake-up: the loop attaches new callbacks after it has taken records off the stage.
         if self._batch is not None or self._failure is not None:
@@ -167,6 +173,12 @@ class SendFuture(msgspec.Struct, eq=False):
             self._waiting = [notify]
         else:
             self._waiting.append(notify)
+
+    def locate_failure(self) -> tuple[Failure, int] | None:
+        """Internal: the record's failure, and its index there."""
+        if self._failure is not None:
+            return self._failure, 0
+        return None if self._batch is None else self._batch.locate_failure(self._index)
 
     def attach_waiting(self) -> None:
         """Internal: passes on what was attached while the record was staged."""
@@ -215,17 +227,18 @@ class Producer:
     """Publishes records. Make one directly, with its own connection, or with ``Client.producer``.
 
     Leaving its ``with`` flushes, and so does the interpreter's exit. By default the producer is idempotent, with
-    acks="all". Several threads may use one producer at once. A failed record that the program does not look at is
-    logged. With ``raise_on_failure=True``, ``flush`` and the end of ``with`` also raise its error.
+    acks="all". Several threads may use one producer at once. If a record fails and the program does not look at its
+    error, the next ``flush``, ``close`` or end of ``with`` raises it. A send in a handler, a job or a group's loop is
+    part of that record's work, and its failure is that record's.
 
     A record with a key gets its partition from the ``partitioner``. Your own function gets ``(key, partitions)``. A
     record without a key joins the open batch, and each new batch goes to the next partition that has a leader. The
     producer learns of new partitions every five minutes, and when ``partition=`` names an unknown one.
 
     A failure is logged if the program has not looked at it after a second, or when the producer closes. An open
-    producer logs at most one such line in ten seconds. With ``raise_on_failure``, a note on the error counts all failed
-    records. At the interpreter's exit, and when another exception ends the ``with`` block, failures are logged and not
-    raised. Closing the producer before a commit aborts the transaction, and logs a warning.
+    producer logs at most one such line in ten seconds. Notes on a raised error name its record, and count all failed
+    records. At the interpreter's exit, and while another exception is on its way, failures are logged and not raised.
+    Closing the producer before a commit aborts the transaction, and logs a warning.
 
     With ``acks=0`` the broker sends no response, so the client cannot know of errors. ``buffer_memory`` then limits the
     bytes that wait for the socket.
@@ -271,6 +284,10 @@ class Producer:
         self._core = background.run_and_wait(_start_core_producer(cluster, taken))
         self._plain = self._core.plain
         self._transaction = self._core.transaction_state
+        self._failures = self._core.failures
+        self.maker: int = caller_id()
+        """Internal: the thread or task that has made the producer."""
+        self._is_hurried = False
         self._ending = 0  # the number of the last transaction whose commit or abort has begun
         self._stage: deque[Staged] = deque()
         self._staged_bytes = 0
@@ -317,7 +334,7 @@ class Producer:
     def leave(self, kind: object) -> None:
         """Internal: closes the producer at the end of a ``with``, with the class of its exception or None."""
         if kind is not None:
-            self._core.failures.raises = False  # they are logged, so that they do not hide that exception
+            self._failures.raises = False  # they are logged, so that they do not hide that exception
         self.close(exit_flush_timeout_s(kind))
 
     @overload
@@ -387,6 +404,8 @@ class Producer:
         if telemetry.tracer is not None:  # here, because only the caller's thread knows its current span
             span, headers = telemetry.tracer.send(name, headers)
             future.attach(_end_span_callback(span, future))  # the loop does not have the future yet
+        self._failures.sent_during = None if sys.exception() is None else identify_handling()
+        holds: list[Any] = []
         try:
             if name not in self._topics:
                 if self._closed:
@@ -410,6 +429,9 @@ class Producer:
                     transaction.check_can_send(number)
                     if number == self._ending:
                         raise TransactionStateError("the transaction is ending", "finish each send before the commit")
+                elif loops or works.get():
+                    holds += hold_send(self, future)
+                    future._waiting = holds if future._waiting is None else future._waiting + holds
                 self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
                 self._staged_bytes += size
                 self._staged += 1
@@ -417,10 +439,17 @@ class Producer:
                     self._scheduled = True
                     self._wake_loop()
         except BaseException as error:
+            for hold in holds:  # a signal's handler has raised
+                hold()
             if span is not None:
                 span.end(error)
             raise
         return future
+
+    def hurry(self) -> None:
+        """Internal: ends the linger of the records so far."""
+        self._is_hurried = True
+        self._wake_loop()
 
     def _wake_loop(self) -> None:
         """Wakes the loop, unless a wake-up is pending.
@@ -454,11 +483,11 @@ class Producer:
     def flush(self, timeout: float | None = None) -> None:
         """Waits until every record sent before is acknowledged or has failed.
 
-        Raises TimeoutError after ``timeout`` seconds (None: no limit). With ``raise_on_failure`` it raises the first
-        error that the program has not looked at.
+        Raises TimeoutError after ``timeout`` seconds (None: no limit). It then raises the first error that the
+        program has not looked at.
         """
         self._wait_for_acks(timeout)
-        self._core.failures.raise_unseen_error()
+        self._failures.raise_unseen_error()
 
     def _wait_for_acks(self, timeout: float | None) -> None:
         with self._lock:
@@ -529,8 +558,7 @@ class Producer:
     def close(self, timeout: float | None = None) -> None:
         """Flushes for at most ``timeout`` seconds (None: no limit), then closes the producer.
 
-        Records that are not acknowledged by then fail with ClosedError. With ``raise_on_failure`` the call then raises
-        as ``flush`` does.
+        Records that are not acknowledged by then fail with ClosedError. The call then raises as ``flush`` does.
         """
         if self.background.is_in_forked_child:
             warn_close_after_fork()
@@ -553,14 +581,14 @@ class Producer:
                 if self._own_cluster is not None:
                     self.background.run_and_wait(self._own_cluster.close())
         except BaseException:
-            self._core.failures.log_now()
+            self._failures.log_now()
             raise
-        self._core.failures.report_remaining()
+        self._failures.report_remaining()
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: closes the producer at the interpreter's exit: sends what it can, and logs what it could not
         send."""
-        self._core.failures.raises = False
+        self._failures.raises = False
         try:
             self.close(timeout_s)
         except (LogeionError, CancelledError) as error:
@@ -572,7 +600,7 @@ class Producer:
             self._wait_for_acks(timeout_s)
         if left := self._unacknowledged_count():
             log.warning("a producer's process exits, and %d of its records are not acknowledged", left)
-        self._core.failures.log_now()
+        self._failures.log_now()
 
     def _unacknowledged_count(self) -> int:
         return len(self._stage) + self._core.unacknowledged
@@ -601,7 +629,7 @@ class Producer:
 
     def _on_loop_wakeup(self, pending: list[bool]) -> None:
         pending[0] = False
-        if not self._awaited:
+        if not (self._awaited or self._is_hurried):
             self._attach_callbacks()
             if self._stage:
                 self._stage_timer = self.background.loop.call_later(STAGE_S, self._drain_staged_records)
@@ -613,6 +641,7 @@ class Producer:
 
     def _move_awaited_to_core(self) -> None:
         awaited = [self._awaited.popleft() for _ in range(len(self._awaited))]
+        is_hurried, self._is_hurried = self._is_hurried, False
         self._move_staged_to_core()  # also if the drainer is about to run: these records need their batches now
         if self._stage:
             self._drain_staged_records()
@@ -620,6 +649,8 @@ class Producer:
             future.attach(wake)
             if future._batch is not None and self._core.on_wait is not None:
                 self._core.on_wait(future._batch)
+        if is_hurried:
+            self._core._sender.hurry()
 
     def _attach_callbacks(self) -> None:
         added = self._added
@@ -671,7 +702,7 @@ class Producer:
                 telemetry.SENT.add(1, topic, telemetry.error_type_label(error))
                 if self._transaction is not None:
                     self._core.transactions.fail_transaction(error)
-                future.refused(self._core.failures.add(topic, error, 1))
+                self._refuse(stage[0], error)
             stage.popleft()
             self._given += 1
             freed += size
@@ -735,9 +766,12 @@ class Producer:
         await self._core.end(told=True)
         error = ClosedError("the producer was closed before this record was sent")
         while self._stage:
-            future, topic, *_ = self._stage.popleft()
-            future.refused(self._core.failures.add(topic, error, 1))
+            self._refuse(self._stage.popleft(), error)
         self._attach_callbacks()
+
+    def _refuse(self, staged: Staged, error: BaseException) -> None:
+        future, topic, value, key, _, partition, stamp, _ = staged
+        future.refused(self._failures.add(topic, error, 1, [name_record(topic, partition, key, value, stamp)]))
 
 
 async def _start_core_producer(cluster: Cluster, settings: dict[str, Any]) -> Core:

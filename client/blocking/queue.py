@@ -12,7 +12,7 @@ from ..net.cluster import Cluster
 from ..queues.django_connections import DjangoScope
 from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt, log_failed_jobs
 from ..queues.jobs import Job
-from ..stop_signals import stop_on_sigterm
+from ..stop_signals import LoopSource, StoppableLoop, stop_on_sigterm
 from .background import Background, log, register_open_client, unregister_client
 from .consumer import CLOSE_S
 
@@ -28,9 +28,8 @@ class Queue(Generic[K, V]):
     of its client closes the queue.
 
     In a loop of your own, ``with job:`` releases the job on an exception, and raises it again. Unless you catch it,
-    each attempt ends the process, and a few bad jobs use up the restarts of ``logeion run``. So do jobs that kill their
-    process; raise ``--max-restarts`` for these. If a worker loses a lock again on a retry, the loop raises
-    LockLostError.
+    each attempt ends the process. If a worker loses a lock again on a retry, the loop raises LockLostError. In the main
+    thread, SIGTERM ends a loop after its current job, as it does ``run``.
 
     A record that cannot be decoded follows its topic's ``on_decode_error``. "raise" releases the record and raises
     DecodeError, which ``run`` only logs. "skip" rejects the record. ``"dead-letter:<topic>"`` accepts it once it is
@@ -65,10 +64,11 @@ class Queue(Generic[K, V]):
         self.close()
 
     def __iter__(self) -> Iterator[Job[K, V]]:
-        job = self.poll(None)
-        while job is not None:
-            yield job
-            job = self._take_job_in_burst() or self._background.run_and_wait(self._next_job())
+        with StoppableLoop(LoopSource(lambda _: self.stop(), lambda: self._core._closing.begun), self._background.loop):
+            job = self.poll(None)
+            while job is not None:
+                yield job
+                job = self._take_job_in_burst() or self._background.run_and_wait(self._next_job())
 
     def _take_job_in_burst(self) -> Job[K, V] | None:
         return None if self._stopped else self._core.take_in_burst()
@@ -79,23 +79,28 @@ class Queue(Generic[K, V]):
     def run(self, handler: Callable[[Job[K, V]], object]) -> None:
         """Calls ``handler`` with each job, in this thread, until the queue is stopped.
 
-        A job is accepted when the handler returns. If the handler raises, or the record cannot be decoded, the error is
-        logged, the job is released, and the loop goes on. Raises ConfigError, KafkaError, RegistryError, ClosedError.
+        A job is accepted when the handler has returned, and its sends have succeeded. If one of those fails, or the
+        record cannot be decoded, the error is logged, the job is released, and the loop goes on.
+
+        Raises ConfigError, KafkaError, RegistryError, ClosedError.
+        With ``until="end"``, the call ends by raising the error of a job whose latest attempt has failed.
 
         In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
-        seconds for the running job, and raises ``SystemExit(143)``.
+        seconds for the running jobs of all threads, and raises SystemExit in each. The process dies of the signal after
+        its clean-up.
         """
         check_handler(handler, may_await=False)
         crashes.register_reader(self._group)
         self.__enter__()
         django = DjangoScope(has_own_context=False)
         django.release_connections()
-        with stop_on_sigterm(self.stop), log_failed_jobs(self._group) as failures:
+        with stop_on_sigterm(self.stop), log_failed_jobs(self._group, self._background.loop) as failures:
             while (
                 job := self._take_job_in_burst() or self._background.run_and_wait(self._core.next_readable())
             ) is not None:
-                with guard_job_attempt(self._group, job, django, failures):
+                with guard_job_attempt(self._group, job, django, failures, self._core.failed_jobs):
                     check_handler_result(handler(job))
+        self._core.failed_jobs.raise_first_error()
 
     @with_argument_checks
     def poll(self, timeout: float | None = 0.0) -> Job[K, V] | None:
@@ -105,6 +110,7 @@ class Queue(Generic[K, V]):
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
         crashes.register_reader(self._group)
+        self._core._sends.enter()
         return self._take_job_in_burst() or self._background.run_and_wait(self._core.poll(timeout))
 
     def stop(self) -> None:

@@ -56,6 +56,10 @@ class SchemaCodec(ABC):
     resolves: bool = True
     allows_none: bool = False
 
+    def check_usable_as(self, part: str) -> None:
+        """Raises ConfigError if the type cannot be a whole "key" or "value". Most types can."""
+        return
+
     @abstractmethod
     def decode(self, payload: bytes) -> Any:
         """The object in a payload that ``encode`` has written. Raises ValueError."""

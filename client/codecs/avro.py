@@ -31,15 +31,21 @@ class AvroCodec(SchemaCodec):
         schema = build_avro_schema(self._shape)
         if schema == "bytes":  # Confluent's serializers write this one schema in another way than Avro does
             raise ConfigError("bytes need no schema: declare the key or value as plain bytes")
-        if isinstance(schema, dict) and schema["type"] == "bytes":
-            # The length prefix stays, because other bytes would move existing keys to other partitions.
-            warnings.warn(
-                "an Avro key or value that is a single Decimal has a length prefix, so Confluent's deserializers "
-                "read a wrong number: put the Decimal into a class",
-                stacklevel=1,
-            )
+        self._is_single_decimal = isinstance(schema, dict) and schema["type"] == "bytes"
         self.source: SchemaDefinition = SchemaDefinition("AVRO", json.dumps(schema, separators=(",", ":")))
         self.encode: Callable[[Any], bytes] = build_encoder(self._shape)
+
+    def check_usable_as(self, part: str) -> None:
+        if not self._is_single_decimal:
+            return
+        fault = (
+            f"an Avro {part} that is a single Decimal has a length prefix, so Confluent's deserializers read a wrong "
+            "number: put the Decimal into a class"
+        )
+        if part == "value":
+            raise ConfigError(f"{fault}. For a topic that has such values already, add `| int` to its type")
+        # With any other bytes, existing keys would leave their partitions, and their rows in tables.
+        warnings.warn(fault, stacklevel=1)
 
     @cached_property
     def _own_decoder(self) -> Callable[[bytes], Any]:

@@ -151,7 +151,9 @@ def encode_assignments(
 ) -> dict[str, bytes]:
     """Each member's assignment. A partition that an incremental member still has goes to nobody else."""
     are_all = all(member.is_incremental for member in members.values())
-    given = (sticky_assign if are_all else ASSIGNORS[protocol])(members, counts)
+    # A member with several topics may join them by key, and "range" promises it the same partitions of each.
+    is_sticky = are_all and all(len(member.topics) <= 1 for member in members.values())
+    given = (sticky_assign if is_sticky else ASSIGNORS[protocol])(members, counts)
     holders = Counter(tp for member in members.values() if member.is_incremental for tp in set(member.owned))
     encoded = {}
     for name, member in members.items():

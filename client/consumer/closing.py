@@ -24,11 +24,17 @@ class Closing:
         self._what = what
         self._waits: set[asyncio.Timeout] = set()
         self._ended = asyncio.Event()
+        self._why_interrupted = ""
 
     @property
     def has_waiting_reads(self) -> bool:
         """Whether any code is inside ``interrupt_on_close``."""
         return bool(self._waits)
+
+    @property
+    def refuses_reads(self) -> bool:
+        """Whether ``close`` or ``refuse_reads`` was called."""
+        return self.begun or bool(self._why_interrupted)
 
     def raise_if_closing(self) -> None:
         """Raises ClosedError once ``close`` was called."""
@@ -48,7 +54,7 @@ class Closing:
     @contextlib.asynccontextmanager
     async def interrupt_on_close(self) -> AsyncIterator[None]:
         """A block that ``close`` interrupts. The block then raises ClosedError."""
-        self.raise_if_closing()
+        self._raise_if_interrupted()
         try:
             async with asyncio.timeout(None) as wait:
                 self._waits.add(wait)
@@ -58,8 +64,26 @@ class Closing:
                     self._waits.discard(wait)
         except TimeoutError:
             if wait.expired():
-                self.raise_if_closing()
+                self._raise_if_interrupted()
             raise
+
+    def refuse_reads(self, why: str) -> None:
+        """Makes ``interrupt_on_close`` raise before ``close``. ``with closing`` lets that error pass.
+
+        Any thread or a signal handler may call it. ``expire_waits`` then ends the reads that have begun.
+        """
+        self._why_interrupted = why
+
+    def _raise_if_interrupted(self) -> None:
+        self.raise_if_closing()
+        if self._why_interrupted:
+            raise ClosedError(f"the {self._what} {self._why_interrupted}")
+
+    def expire_waits(self) -> None:
+        """Ends the blocks of ``interrupt_on_close``. Call it on their event loop."""
+        for wait in self._waits:
+            if not wait.expired():
+                wait.reschedule(0.0)
 
     async def close(self, work: Work, cancelled: Callable[[], object] = lambda: None) -> None:
         """Runs ``work`` by ``run_to_completion``, and raises what it raises. A second call only waits for the first."""
@@ -67,8 +91,7 @@ class Closing:
             await run_to_completion(self._wait_closed, cancelled)
             return
         self.begun = True
-        for wait in self._waits:
-            wait.reschedule(0.0)
+        self.expire_waits()
         try:
             await run_to_completion(work, cancelled)
         finally:

@@ -31,6 +31,7 @@ from .consumer_membership import ConsumerMembership
 from .group_offsets import CommittedOffset
 from .life import Life
 from .tasks import start_unlogged_task
+from .unfinished import Unfinished
 
 T = TypeVar("T")
 
@@ -131,6 +132,8 @@ class MemberCommits:
         member: Committer,
     ) -> None:
         self._cluster, self._consumer, self._membership, self._member = cluster, consumer, membership, member
+        self.sends: Unfinished | None = None
+        self._held: list[asyncio.Event] = []  # one for each commit that waits for sends, and is not queued yet
         self._queue: Commits[_Wanted] = Commits(membership.group, self._send_commit)
         self._what = f"a commit of group {membership.group!r}"
         self._drops: Counter[TopicPartition] = Counter()  # how often each partition was dropped
@@ -141,7 +144,11 @@ class MemberCommits:
 
     async def wait_for_pending(self, timeout_s: float | None = None) -> None:
         """Waits until the commits so far have succeeded or failed, or until the timeout."""
-        await self._queue.wait_for_pending(timeout_s)
+        with contextlib.suppress(TimeoutError):
+            async with clock.timeout(timeout_s):
+                for is_over in self._held.copy():
+                    await is_over.wait()
+                await self._queue.wait_for_pending()
 
     def uncommitted_offsets(self, ends: Mapping[TopicPartition, int] | None = None) -> dict[Position, int]:
         """The offsets that ``commit_finished_records`` would commit now."""
@@ -172,9 +179,16 @@ class MemberCommits:
         }
 
     async def commit_finished_records(
-        self, deadline_s: float | None = None, ends: Mapping[TopicPartition, int] | None = None
+        self,
+        deadline_s: float | None = None,
+        ends: Mapping[TopicPartition, int] | None = None,
+        *,
+        wait_s: float = 0.0,
+        is_step: bool = False,
     ) -> None:
         """Commits finished records that are not committed yet, but none past ``ends``. Raises KafkaError.
+
+        It stays before the records whose sends have not succeeded after ``wait_s``; see ``Unfinished.limit_commit``.
 
         Only partitions that this member still reads are committed. ``on_revoked`` can still commit, because revoked
         partitions are dropped after it. A record that is finished after its partition was lost is not committed: that
@@ -182,7 +196,16 @@ class MemberCommits:
 
         During ``run``, handlers of other partitions go on through a revocation. Their commits leave the revoked out.
         """
-        if news := self.uncommitted_offsets(ends):
+        news, sends = self.uncommitted_offsets(ends), self.sends
+        if news and sends is not None and (sends.pending or sends.failed):
+            self._held.append(is_over := asyncio.Event())
+            try:
+                ends = await sends.limit_commit({at.tp: offset for at, offset in news.items()}, wait_s, is_step=is_step)
+            finally:
+                self._held.remove(is_over)
+                is_over.set()
+            news = {at: offset for at, offset in self.uncommitted_offsets(ends).items() if at.tp in ends}
+        if news:
             for position, offset in news.items():
                 position.progress.begin_commit(offset)
             offsets = {at.tp: CommittedOffset(offset, "", at.epoch_before(offset)) for at, offset in news.items()}

@@ -35,6 +35,7 @@ from ..time_units import explained_numbers, warn_once_of_time_unit
 from ..topics import Record as PublicRecord
 from ..topics import TopicName, topic_name_of
 from .fetch_session import FetchSession
+from .open_transactions import TransactionWatch
 from .read_replicas import ReadReplicas
 from .resets import EARLIEST as EARLIEST
 from .resets import LATEST as LATEST
@@ -43,9 +44,12 @@ from .scan import offsets_by_record_count
 
 FETCH, LIST_OFFSETS = 1, 2
 NO_LEADER = -1  # stands for the node id of a missing leader
+WATCH = -2  # stands for a node id where the task that logs open transactions is kept
 ISOLATION = {"read_uncommitted": 0, "read_committed": 1}
 # After a final error a partition is fetched again, and its error raised again, only after this time.
 QUIET_S = 1.0
+# How often ``wait_for_transactions`` asks.
+LOOK_AGAIN_S = 0.05
 
 
 class Consumer:
@@ -94,8 +98,8 @@ class Consumer:
         # records. Its reset or its error waits for those.
         self.blocked: set[TopicPartition] = set()
         self.is_busy: Callable[[Position], bool] | None = None
-        # Sees each partition's bytes of an answer before their records are handed out.
-        self.on_fetched: Callable[[TopicPartition, memoryview], None] | None = None
+        self.transactions: TransactionWatch = TransactionWatch(cluster)
+        self._awaited: Container[TopicPartition] = ()  # ``wait_for_transactions`` logs these, so fetching does not
         self.is_interrupted: bool = False  # the waiting read, or else the next one, returns without records
         self._positions: dict[TopicPartition, Position] = {}
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
@@ -135,6 +139,9 @@ class Consumer:
     ) -> None:
         """Reads these partitions (default: all) from ``start``. With ``to_end``, stops at their current ends.
 
+        With "read_committed", the way to such an end waits for the transactions that are open now. A read raises
+        DeadlineError if one holds it up for ``default_api_timeout_ms``.
+
         Raises UnknownTopicOrPartitionError and other errors of the broker, and OffsetOutOfRangeError for an offset
         outside the log.
         """
@@ -149,11 +156,13 @@ class Consumer:
                 raise UnknownTopicOrPartitionError(
                     f"topic {topic!r} has {len(info.partitions)} partitions, but no partition {index}"
                 )
-        ends = await self.offsets(topic, wanted, LATEST)
+        # A live reader begins before the open transactions, so that it gets their records.
+        is_live = not to_end and start.kind in ("end", "last")
+        ends = await (self.offsets if is_live else self.uncommitted_offsets)(topic, wanted, LATEST)
         begins = await self.offsets(topic, wanted, EARLIEST) if start.kind in ("start", "last", "offset") else {}
-        times = await self.offsets(topic, wanted, start.value) if start.kind == "time" else {}
+        times = await self.uncommitted_offsets(topic, wanted, start.value) if start.kind == "time" else {}
         spans = {TopicPartition(topic, n): (begins[n], ends[n]) for n in wanted if start.kind == "last"}
-        lasts = await offsets_by_record_count(self._cluster, spans, -start.value, committed=bool(self._isolation))
+        lasts = await self.offsets_of_last_records(spans, start.value)
         for index in wanted:
             tp, end = TopicPartition(topic, index), ends[index]
             match start.kind:
@@ -173,6 +182,37 @@ class Consumer:
                     offset = end
             self.place(tp, offset, end if to_end else None)
 
+    async def offsets_of_last_records(
+        self, spans: Mapping[TopicPartition, tuple[int, int]], count: int
+    ) -> dict[TopicPartition, int]:
+        """Internal: where the last ``count`` records of each (start, end) begin. Waits for open transactions."""
+        await self.wait_for_transactions({tp: end for tp, (start, end) in spans.items() if count and start < end})
+        return await offsets_by_record_count(self._cluster, spans, -count, committed=bool(self._isolation))
+
+    async def wait_for_transactions(self, ends: Mapping[TopicPartition, int]) -> None:
+        """Internal: with "read_committed", waits until no transaction is open below these offsets.
+
+        Raises KafkaError, and OpenTransactionError after the timeout.
+        """
+        watch = TransactionWatch(self._cluster)
+        watch.limit_s = self.transactions.limit_s
+        left = list(ends) if self._isolation else []
+        self._awaited = ends
+        try:
+            while left:
+                for tp, stable in (await self.offsets_at(left, LATEST)).items():
+                    watch.on_stable_offset(tp, stable, ends[tp])
+                    watch.on_reader_at(tp, stable, ends[tp])
+                if left := list(watch.waits):
+                    await watch.check_waits()
+                    await clock.sleep(LOOK_AGAIN_S)
+        finally:
+            self._awaited = ()
+
+    def use_default_resets(self) -> None:
+        """Internal: treats a position that is no longer in the log as if ``auto_offset_reset`` were not set."""
+        self._resets = Resets(self._cluster, None, self.offsets)
+
     def place(self, tp: TopicPartition, offset: int, stop_at: int | None = None, *, epoch: int = -1) -> Position:
         """Internal: reads this partition from ``offset`` on, and drops what was fetched of it before.
 
@@ -189,6 +229,7 @@ class Consumer:
         position.progress.sought = offset
         if before is not None:
             position.progress.inherit_committed_offset(before.progress)
+            position.progress.inherit_uncommitted_records(before.progress)
         return position
 
     def _set_position(self, position: Position) -> Position:
@@ -205,6 +246,7 @@ class Consumer:
         if position is None:
             return False
         position.gone = True
+        self.transactions.end_wait(tp)
         self.drops += 1
         self._buffered -= position.buffered
         return position.paused
@@ -213,6 +255,8 @@ class Consumer:
     def pause(self, tp: TopicPartition, paused: bool) -> None:
         """Pauses or resumes this partition. Raises KeyError if it is not assigned."""
         self._positions[tp].paused = paused
+        if paused:
+            self.transactions.end_wait(tp)
         self._wake_fetcher_and_readers()
 
     def _interrupt_read(self) -> None:
@@ -253,13 +297,24 @@ class Consumer:
         found = await self.found_offsets(topic, partitions, timestamp)
         return {index: answer.offset for index, answer in found.items()}
 
-    async def offsets_at(self, partitions: Iterable[TopicPartition], timestamp: int) -> dict[TopicPartition, int]:
-        """Internal: ``offsets`` for partitions of any topics. A partition without such a record gets its end."""
+    async def uncommitted_offsets(self, topic: str, partitions: Iterable[int], timestamp: int) -> dict[int, int]:
+        """Internal: ``offsets``, which here also looks in and behind open transactions."""
+        found = await self._find_offsets(topic, partitions, timestamp, ISOLATION["read_uncommitted"])
+        return {index: answer.offset for index, answer in found.items()}
+
+    async def offsets_at(
+        self, partitions: Iterable[TopicPartition], timestamp: int, *, uncommitted: bool = False
+    ) -> dict[TopicPartition, int]:
+        """Internal: ``offsets`` for partitions of any topics. A partition without such a record gets its end.
+
+        A time is also looked for behind open transactions. With ``uncommitted``, so is the end.
+        """
         found: dict[TopicPartition, int] = {}
+        find = self.uncommitted_offsets if uncommitted or timestamp >= 0 else self.offsets
         for topic, indexes in partitions_by_topic(partitions).items():
-            offsets = await self.offsets(topic, indexes, timestamp)
+            offsets = await find(topic, indexes, timestamp)
             if older := [index for index, offset in offsets.items() if offset < 0]:
-                offsets |= await self.offsets(topic, older, LATEST)
+                offsets |= await find(topic, older, LATEST)
             found |= {TopicPartition(topic, index): offset for index, offset in offsets.items()}
         return found
 
@@ -268,7 +323,11 @@ class Consumer:
         self, topic: TopicName, partitions: Iterable[int], timestamp: int
     ) -> dict[int, apis.ListOffsetsPartitionResponse]:
         """Like ``offsets``, but with the timestamp and leader epoch of each record found."""
-        topic = topic_name_of(topic)
+        return await self._find_offsets(topic_name_of(topic), partitions, timestamp, self._isolation)
+
+    async def _find_offsets(
+        self, topic: str, partitions: Iterable[int], timestamp: int, isolation: int
+    ) -> dict[int, apis.ListOffsetsPartitionResponse]:
         if timestamp not in explained_numbers:
             warn_once_of_time_unit("the time to seek", timestamp, topic)
         left = set(partitions)
@@ -280,7 +339,7 @@ class Consumer:
             for index in sorted(left):
                 by_leader.setdefault(self._cluster.metadata.leader_id(topic, index), []).append(index)
             for node, indexes in by_leader.items():
-                answer = await list_offsets(self._cluster, node, {topic: indexes}, timestamp, isolation=self._isolation)
+                answer = await list_offsets(self._cluster, node, {topic: indexes}, timestamp, isolation=isolation)
                 for (_, index), entry in answer.items():
                     if entry.error_code:
                         raise add_missing_permission(
@@ -363,6 +422,8 @@ class Consumer:
             self._raise_partition_error()  # ``take`` may have found an unreadable batch
             if self.finished:
                 return []
+            if self.transactions.waits:
+                self._raise_if_held_up()
             if self.is_interrupted:
                 self.is_interrupted = False
                 break
@@ -429,6 +490,19 @@ class Consumer:
             clock.Timer(position.quiet_until, self._wake_fetcher_and_readers)
             if not isinstance(error, OffsetOutOfRangeError):
                 position.error = None  # fetched again then; an offset out of range needs a seek
+            raise error
+
+    def _raise_if_held_up(self) -> None:
+        """Raises OpenTransactionError for a wait whose time is over, once the program has finished all that it can."""
+        waits, waiting = self.transactions.waits, []
+        for tp, position in self._positions.items():
+            if self.is_busy is not None and self.is_busy(position):
+                return
+            if position.stop_at is not None and position.fetchable and tp not in self.held and tp not in self.blocked:
+                if tp not in waits:
+                    return
+                waiting.append(tp)
+        if (error := self.transactions.find_overdue_error(waiting)) is not None:
             raise error
 
     def _wake_fetcher_and_readers(self) -> None:
@@ -612,6 +686,8 @@ class Consumer:
                 tp = TopicPartition(topic, entry.partition_index)
                 if tp not in asked:
                     continue
+                if self._isolation and not entry.error_code:  # also after a seek: a session tells this only once
+                    self.transactions.on_stable_offset(tp, entry.last_stable_offset, entry.high_watermark)
                 position, offset = asked[tp]
                 if position.gone or position.next_fetch != offset:
                     continue  # the position was moved by a seek meanwhile
@@ -641,8 +717,6 @@ class Consumer:
                     except LogeionError as unreadable:
                         self._fail_partitions([position], unreadable)
                         continue
-                    if self.on_fetched is not None:
-                        self.on_fetched(tp, cast(memoryview, entry.records)[:more])
                     position.node = node
                     received += more
                     self._buffered += more
@@ -651,10 +725,22 @@ class Consumer:
                     position.high_watermark = entry.high_watermark
         for position, _ in asked.values():  # a fetch session leaves out the partitions without news
             position.heard_at = asked_at
+        if self.transactions.open_from:
+            self._watch_transactions(position for position, _ in asked.values())
         if trouble is not None:
             await self._on_fetch_error(trouble, ())
         elif full and received < max(self._fetch_min_bytes, 1):
             await self._wait_for_buffer_space(full)
+
+    def _watch_transactions(self, fetched: Iterable[Position]) -> None:
+        watch = self.transactions
+        for position in fetched:
+            if not position.gone and not position.paused and position.tp not in self._awaited:
+                watch.on_reader_at(position.tp, position.next_fetch, position.stop_at)
+        if watch.has_news and WATCH not in self._fetchers:
+            self._start_fetcher(WATCH, watch.log_long_waits())
+        if watch.waits:
+            self._arrived.set()  # a waiting read looks whether its time is over
 
     async def _run_offset_reset(self, work: Coroutine[Any, Any, None], positions: list[Position]) -> None:
         try:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import logging
 import math
+import threading
 import traceback
 
 from .. import clock
+from ..address_secrets import remove_address_secrets
 from ..topics import DecodeError
 
 # At most this many entries are logged in a period. A count of the other failures follows it.
@@ -20,7 +22,7 @@ log: logging.Logger = logging.getLogger("logeion.client")
 def describe_error(error: BaseException) -> str:
     """The error's class and the start of its text, in one line."""
     text = traceback.format_exception_only(error)[0].strip()  # it survives a ``__str__`` that raises
-    return repr(text[:TEXT_MAX])[1:-1]
+    return repr(remove_address_secrets(text)[:TEXT_MAX])[1:-1]
 
 
 class FailureLog:
@@ -32,13 +34,18 @@ class FailureLog:
         self._period_began = -math.inf
         self._logged = self._left_out = 0
         self._last = ""
+        self._lock = threading.Lock()  # a blocking queue adds in the program's thread
 
     def add(self, text: str, error: BaseException, *, is_repeat: bool = False) -> None:
         """Logs the text with the error, or counts it. A repeat is only counted, unless its error is of a new kind."""
+        with self._lock:
+            self._add(text, error, is_repeat)
+
+    def _add(self, text: str, error: BaseException, is_repeat: bool) -> None:
         now = clock.now()
-        self.flush(now)
-        frames = [(frame.f_code, line) for frame, line in traceback.walk_tb(error.__traceback__)]
-        kind = type(error), tuple(frames[-1:])
+        self._flush(now)
+        # All frames count: different bugs may end in the same line of a library.
+        kind = type(error), frozenset((frame.f_code, line) for frame, line in traceback.walk_tb(error.__traceback__))
         is_new = now - self._traced.get(kind, -math.inf) >= TRACEBACK_EVERY_S
         if self._logged >= ENTRIES_MAX * (1 + is_new) or (is_repeat and not is_new):
             self._left_out += 1
@@ -53,7 +60,14 @@ class FailureLog:
         log.log(self._level, "%s: %s", text, describe_error(error), exc_info=error if is_traced else None)
 
     def flush(self, now: float = math.inf) -> None:
-        """Logs the count if the period is over. Without ``now``, it is."""
+        """Logs the count if the period is over. Without ``now``, it is, and the call waits for another thread's."""
+        if self._lock.acquire(blocking=now == math.inf):  # the holder may wait for the caller's event loop
+            try:
+                self._flush(now)
+            finally:
+                self._lock.release()
+
+    def _flush(self, now: float) -> None:
         if now - self._period_began < PERIOD_S:
             return
         if self._left_out:

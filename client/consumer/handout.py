@@ -6,7 +6,7 @@ None of this waits, so a blocking consumer takes records on the program's own th
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
 from logeion.wire.errors import ConfigError, LogeionError
@@ -65,9 +65,10 @@ class Handout(Generic[K, V]):
         self.public: set[str] = {topic.name for topic in topics if topic.is_raw and type(topic) is Topic}
         self._skips = any(topic.policy != "raise" for topic in topics)  # then batches need their progress, too
         self._chunks: deque[Chunk] = deque()
-        self._in_use: set[Position] = set()  # the positions whose records the program is working on
+        self.in_use: set[Position] = set()  # the positions whose records the program is working on
         self._ends_drops = 0  # the consumer's ``drops`` when ``ends`` was last made anew
         self.ends: Ends = {}  # as of the last batch or ``mark_records_finished``; each batch has a copy for ``commit``
+        self.has_group: bool = group is not None
         self.tracks: bool = group is not None  # whether finished records can be committed
         self.lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self.dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
@@ -162,7 +163,7 @@ class Handout(Generic[K, V]):
 
     def iter_records(self) -> Iterator[Record[K, V]]:
         """The same as repeated calls of ``next_record``, inlined for speed."""
-        tracks, life, in_use, now = self.tracks, self._life, self._in_use, clock.now
+        tracks, life, in_use, now = self.tracks, self._life, self.in_use, clock.now
         while True:
             self.mark_records_finished()
             self.lacking = None
@@ -207,7 +208,7 @@ class Handout(Generic[K, V]):
 
     def next_record(self) -> Record[K, V] | None:
         """The next record, or None. Records handed out before count as finished. Raises DecodeError."""
-        in_use, life = self._in_use, self._life
+        in_use, life = self.in_use, self._life
         if len(in_use) == 1 and self._chunks and (now := clock.now()) < life.hands_out_until and self.dead is None:
             # The usual case, without calls: the record follows the one that the program has just finished.
             position, records, is_public, _ = self._chunks[0]
@@ -239,12 +240,12 @@ class Handout(Generic[K, V]):
 
     def mark_records_finished(self) -> None:
         """Marks all records handed out so far as finished."""
-        if self._in_use:
+        if self.in_use:
             # A copy: ``close`` may run in another thread, or in a signal handler that interrupts this loop.
-            for position in tuple(self._in_use):
+            for position in tuple(self.in_use):
                 progress = position.progress
                 progress.finished = self.ends[position.tp] = progress.handed
-            self._in_use.clear()
+            self.in_use.clear()
 
     # Records that cannot be decoded
 
@@ -329,7 +330,7 @@ class Handout(Generic[K, V]):
             batch += records
             if self.tracks or self._skips:
                 position.progress.handed = self.ends[position.tp] = fetched[-1].offset + 1
-                self._in_use.add(position)
+                self.in_use.add(position)
         return batch
 
     def decode_again(self, tp: TopicPartition, fetched: Any) -> Record[K, V]:
@@ -365,6 +366,35 @@ class Handout(Generic[K, V]):
         position = self._consumer.place(before.tp, offset)
         position.inherit_state(before)
         return position
+
+    def take_back(self, ends: Ends) -> Ends:
+        """Makes the records from these offsets on unfinished, and the next ones. Returns where it has gone back.
+
+        A seek wins, unless the record was finished before it: the program has not meant to skip that one.
+        """
+        taken: Ends = {}
+        for tp, offset in ends.items():
+            if (position := self._consumer.at(tp)) is None:
+                continue
+            if (progress := position.progress).start <= offset < progress.handed:
+                taken[tp] = max(offset, progress.committable_offset_up_to(offset))
+                self.rewind(tp, progress, taken[tp])
+            elif (first := progress.first_left_behind(offset)) is not None:
+                taken[tp] = first
+                self._consumer.seek(tp, first)
+        self.in_use -= {at for at in self.in_use if at.tp in taken}
+        if self.dead is not None and self.dead[0].tp in taken:
+            self.dead = None
+        return taken
+
+    def unfinished_offsets(self, positions: Iterable[Position]) -> Ends:
+        """Where the unfinished records of these positions begin. Any thread may ask."""
+        found = {}
+        for position in positions:
+            progress = position.progress
+            if progress.handed > (finished := progress.finished):
+                found[position.tp] = finished if finished >= 0 else progress.start
+        return found
 
     # For ``run``
 
@@ -411,7 +441,7 @@ class Handout(Generic[K, V]):
         """Fetches a partition again from its oldest unfinished record, unless the consumer has lost it."""
         before = self._consumer.at(tp)
         if before is not None and before.progress is progress and not before.gone:
-            self.refetch_from(before, offset).progress = progress.without_unfinished_records()
+            self.refetch_from(before, offset).progress = progress.without_records_from(offset)
 
     def _current_position_for(self, position: Position) -> Position | None:
         """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""

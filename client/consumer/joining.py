@@ -69,6 +69,6 @@ def create_member(
         instance_id=instance_id,
         session_timeout_ms=taken.get("session_timeout_ms", 45_000),
         rebalance_timeout_ms=poll_ms,
-        is_incremental=bool(taken.get("safe")) and "partition_assignment_strategy" not in taken,
+        is_incremental=taken.get("safe", True) and "partition_assignment_strategy" not in taken,
     )
     return ClassicMember(cluster, classic, consumer, **options)

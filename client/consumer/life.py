@@ -119,6 +119,7 @@ class Life:
         self.session_until: float = math.inf  # from then on, the coordinator may have removed the member
         self.hands_out_until: float = math.inf  # the rules and the session in one number, for the check of each record
         self._cancelled_until = math.inf
+        self._is_halted = self._is_interrupted = False
 
     def on_event(self, event: Event, now: float) -> None:
         """Moves to the state that follows this event."""
@@ -136,7 +137,17 @@ class Life:
     def set_session_end(self, until: float) -> None:
         """Notes that the coordinator keeps the member at least until that time."""
         self.session_until = until
-        self.hands_out_until = until if self.rules.hands_out else -math.inf
+        hands_out = self.rules.hands_out and not (self._is_halted or self._is_interrupted)
+        self.hands_out_until = until if hands_out else -math.inf
+
+    def set_interrupted(self, is_interrupted: bool) -> None:
+        """While the loop's next step has an error to raise, no record is handed out."""
+        self._is_interrupted = is_interrupted
+        self.set_session_end(self.session_until)
+
+    def halt(self) -> None:
+        """Hands out no more records, whatever the state."""
+        self._is_halted, self.hands_out_until = True, -math.inf
 
     def must_read_wait(self, now: float) -> bool:
         """Whether a read waits: for the end of a revocation, or for the coordinator to confirm the session."""

@@ -56,6 +56,7 @@ class Entry(msgspec.Struct, eq=False):
     following: Entry | None = None  # the next record in its mailbox
     mailbox: Mailbox | None = None  # None while it is the only record of its key
     rank: int = 0  # counts the records of its mailbox
+    work: Any = None  # the ``Work`` of its last call
 
     def __str__(self) -> str:
         return f"{self.window.tp.topic}[{self.window.tp.partition}] offset {self.offset}"
@@ -101,6 +102,7 @@ class Mailboxes:
     def __init__(self, concurrency: int, bytes_max: int, *, keeps_fetched: bool = False) -> None:
         self.windows: dict[TopicPartition, Window] = {}
         self.running: dict[Entry, float] = {}  # when each began, the oldest first
+        self.sending: dict[Entry, float] = {}  # the running ones that only wait for their sends, and since when
         self.blocked: set[TopicPartition] = set()  # the partitions whose records must not be added now
         self.has_held: bool = False  # whether ``release_all_held`` may have something to do
         self._concurrency, self._bytes_max = concurrency, bytes_max
@@ -116,6 +118,11 @@ class Mailboxes:
     def wants_records(self) -> bool:
         """Whether too few records are ready to replace all that may end at once."""
         return len(self._ready) < self._concurrency
+
+    @property
+    def has_ready_records(self) -> bool:
+        """Whether a record waits only for a place."""
+        return bool(self._ready)
 
     @property
     def is_empty(self) -> bool:
@@ -181,7 +188,7 @@ class Mailboxes:
         retries = self._retries
         if ready and now < self._began_at:
             self._began_at = now
-        while (ready or retries) and len(running) < self._concurrency:
+        while (ready or retries) and len(running) - len(self.sending) < self._concurrency:
             if retries:  # they take turns with other records, whose calls show whether the handler works
                 is_retry = self._is_retrys_turn or not ready
                 entry, self._is_retrys_turn = retries.popleft() if is_retry else heappop(ready)[1], not is_retry
@@ -266,6 +273,11 @@ class Mailboxes:
         entry.window.running -= 1
         return self.running.pop(entry)
 
+    def put_back(self, entry: Entry) -> None:
+        """After ``begin_next``: the record's call cannot begin yet."""
+        self.end_call(entry)
+        heappush(self._ready, (entry.number, entry))
+
     def finish(self, entry: Entry) -> bool:
         """Notes that a record is handled, or is a dead letter. Returns whether that has unblocked its partition."""
         window = entry.window
@@ -277,7 +289,7 @@ class Mailboxes:
         window.size -= entry.size
         self._size -= entry.size
         mailbox = entry.mailbox
-        entry.record = entry.fetched = entry.mailbox = None
+        entry.record = entry.fetched = entry.mailbox = entry.work = None
         if mailbox is not None and (following := entry.following) is not None:
             entry.following, mailbox.first, mailbox.is_stuck = None, following, False
             heappush(self._ready, (following.number, following))

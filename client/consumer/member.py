@@ -35,6 +35,7 @@ from ..net.cluster import Cluster
 from ..net.retries import backoff_s, retry_advice
 from ..permissions import name_permission_on_denial
 from ..positions import Position, TopicPartition
+from ..work import SENDS_S
 from .classic_membership import ClassicMembership
 from .commits import MemberCommits
 from .consumer import Consumer
@@ -301,15 +302,17 @@ class Member(abc.ABC):
         return member.generation, member.member_id, member.instance_id, state
 
     async def commit_finished_records(
-        self, deadline_s: float | None = None, ends: Mapping[TopicPartition, int] | None = None
+        self, ends: Mapping[TopicPartition, int] | None = None, *, is_step: bool = False
     ) -> None:
-        """Commits finished records that are not committed yet, but none past ``ends``. Raises KafkaError.
+        """The program's commit of finished records, but of none past ``ends``. It first waits for their sends.
 
-        If a handler of ``run`` is the caller, its own record follows in an automatic commit.
+        Raises KafkaError, and with ``is_step`` what ``Unfinished.limit_commit`` raises. If a handler of ``run`` is the
+        caller, its own record follows in an automatic commit.
         """
         if self.dispatcher is not None and (entry := self.dispatcher.calling_entry) is not None:
             entry.window.progress.ask_for_commit(entry.offset + 1)
-        await self.commits.commit_finished_records(deadline_s, ends)
+        wait_s = self._cluster.deadline_s if is_step else SENDS_S
+        await self.commits.commit_finished_records(None, ends, wait_s=wait_s, is_step=is_step)
 
     def commit_offsets(
         self, offsets: Mapping[TopicPartition, CommittedOffset], *, merge: bool = False
@@ -322,6 +325,14 @@ class Member(abc.ABC):
         ends = None if self._auto_commit else self.commits.asked_ends()
         if ends is None or ends:
             await self.commits.commit_finished_records(deadline_s, ends)
+
+    async def wait_for_sends(self) -> None:
+        """Call this before a last automatic commit, which would leave out the records whose sends are under way."""
+        if self._auto_commit and (sends := self.commits.sends) is not None and not await sends.wait_for_sends(SENDS_S):
+            log.warning(
+                "a member of group %r has waited %g s for what its program has sent. Those inputs will be read again",
+                *(self.group, SENDS_S),
+            )
 
     @staticmethod
     def on_external_commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
@@ -361,6 +372,7 @@ class Member(abc.ABC):
             with self._background_heartbeats():
                 if self.dispatcher is not None:
                     await self.dispatcher.wait_for_handlers()
+                await self.wait_for_sends()
                 if self._auto_commit or self.commits.asked_ends():
                     await self._run_close_step(
                         LAST_COMMIT_S, self._commit_on_close(), "its last positions may not be committed"
@@ -676,6 +688,7 @@ class Member(abc.ABC):
         self.on_event(Event.RELEASE)
 
     async def _commit_before_revoke(self) -> None:
+        await self.wait_for_sends()
         try:
             await self.commit_automatically(GIVE_UP_S)
         except LogeionError as error:

@@ -1,4 +1,4 @@
-"""What ``safe=True`` adds to one call of ``run``: it retries failed records, and stores the letters of bad ones."""
+"""Retries the failed records of one call of a group's ``run``, and stores the letters of bad ones."""
 
 from __future__ import annotations
 
@@ -12,14 +12,13 @@ from logeion.wire.errors import LogeionError
 
 from .. import clock, telemetry
 from ..errors import RejectError
-from ..net.retries import retry_advice
 from ..positions import TopicPartition
 from .failure_log import FailureLog, describe_error, log
 from .mailboxes import Entry, Mailboxes
 from .retries import Retries, RetryPolicy
 from .tasks import cancel_and_wait
 
-# The pause before another try to store a letter, or to create the topic.
+# The pause before another try to store a letter.
 STORE_AGAIN_S = 2.0
 # A record that is retried for this long is reported as a wait for an outage.
 OUTAGE_S = 10.0
@@ -44,7 +43,7 @@ class Letters(Protocol):
 
 
 class Safety(NamedTuple):
-    """The settings of a consumer with ``safe=True``."""
+    """The settings of a group's retries and dead letters."""
 
     group: str
     policy: RetryPolicy
@@ -63,6 +62,9 @@ class Retrier:
         on_error: Callable[[BaseException], None],
     ) -> None:
         self.rule: Retries = Retries(safety.policy)
+        self.must_end: bool = safety.policy.must_end
+        self._is_prepared = False
+        self._preparing = asyncio.Lock()
         self._group, self._topic, self._letters, self._boxes = safety.group, safety.topic, safety.letters, boxes
         self._on_change, self._on_error = on_change, on_error
         self._timer: clock.Timer | None = None
@@ -76,27 +78,24 @@ class Retrier:
         self._warned_at: float | None = None
         telemetry.OUTAGE_TIME.add_source(self._outage_samples)
 
-    async def prepare(self) -> None:
-        """Waits until the topic of dead letters exists. Raises ConfigError if this client cannot use it."""
-        while True:
-            try:
-                return await self._letters.prepare(self._topic)
-            except LogeionError as error:
-                if not retry_advice(error).retry:
-                    raise
-                log.info("cannot prepare the topic %r for dead letters, and will try again: %s", self._topic, error)
-            await clock.sleep(STORE_AGAIN_S)
-
-    def on_failure(self, entry: Entry, error: Exception) -> None:
-        """The record waits for a retry, or becomes a dead letter."""
+    def on_failure(self, entry: Entry, error: Exception) -> bool:
+        """The record waits for a retry, or becomes a dead letter. False if its error must end ``run`` instead."""
         boxes, rule = self._boxes, self.rule
-        began = boxes.end_call(entry)
+        is_alone = all(other is entry or other in rule.failing for other in boxes.running)
         if isinstance(error, RejectError):
-            return self._give_up(entry, error, rule.on_given_up(entry, is_rejected=True))
-        is_alone = all(other in rule.failing for other in boxes.running)
-        if rule.on_failure(entry, began, clock.now(), is_alone=is_alone):
-            return self._give_up(entry, error, rule.on_given_up(entry))
+            self._give_up(entry, error, rule.on_given_up(entry, is_rejected=True))
+        elif not rule.on_failure(entry, boxes.running[entry], clock.now(), is_alone=is_alone):
+            self._wait_for_retry(entry, error)
+        elif self.must_end:
+            return False
+        else:
+            self._give_up(entry, error, rule.on_given_up(entry))
+        return True
+
+    def _wait_for_retry(self, entry: Entry, error: Exception) -> None:
+        boxes, rule = self._boxes, self.rule
         is_repeat = rule.failing[entry].calls > 1
+        boxes.end_call(entry)
         boxes.wait_for_retry(entry, is_stuck=is_repeat)
         self._last_error = f"{entry}: {describe_error(error)}"
         text = f"the handler of {entry} has failed, and the record will be retried"
@@ -129,6 +128,7 @@ class Retrier:
     # Dead letters
 
     def _give_up(self, entry: Entry, error: Exception, calls: int) -> None:
+        self._boxes.end_call(entry)
         task = self._storing[entry] = asyncio.create_task(self._store_letter(entry, error, calls))
         task.add_done_callback(lambda _: self._on_letter_stored(entry, task))
 
@@ -141,16 +141,31 @@ class Retrier:
     async def try_to_store_letter(
         self, tp: TopicPartition, fetched: Any, error: Exception, calls: int | None = None, topic: str = ""
     ) -> bool:
-        """Logs what has happened, and returns whether the letter is stored. ``topic`` replaces the group's own."""
+        """Logs what has happened, and returns whether the letter is stored. ``topic`` replaces the group's own.
+
+        A ``run`` that must end does not wait for its letters' topic: it gets the LogeionError.
+        """
         topic, place = topic or self._topic, f"{tp.topic}[{tp.partition}] offset {fetched.offset}"
         try:
+            if topic == self._topic:
+                await self._prepare_topic()
             await self._letters.write(topic, tp, fetched, error, attempts=calls, needs_copy=False)
         except LogeionError as failure:
+            if self.must_end:
+                failure.add_note(f"while storing the dead letter of {place}")
+                raise
             self._unstored.add(f"{place} stays unfinished until topic {topic!r} takes its dead letter", failure)
             return False
         telemetry.DEAD_LETTERS.add(1, self._group, tp.topic)
         self._given_up.add(f"{place} is now a dead letter in topic {topic!r}", error)
         return True
+
+    async def _prepare_topic(self) -> None:
+        """Only the first letter does this, so a service that may only read can start."""
+        async with self._preparing:
+            if not self._is_prepared:
+                await self._letters.prepare(self._topic)
+                self._is_prepared = True
 
     def _on_letter_stored(self, entry: Entry, task: asyncio.Task[None]) -> None:
         del self._storing[entry]

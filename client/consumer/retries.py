@@ -33,10 +33,11 @@ UNFINISHED_SHARE = 1 / 3
 
 
 class RetryPolicy(NamedTuple):
-    """The settings ``max_attempts`` and ``retry_delays_ms``."""
+    """The settings ``max_attempts``, ``retry_delays_ms`` and ``until``."""
 
     max_attempts: int
     delays_s: Sequence[float]
+    must_end: bool = False  # waits out no outage: each failure counts, and the last one ends ``run``
 
 
 class Failing(msgspec.Struct):
@@ -72,7 +73,7 @@ class Retries:
         sampled = self._sampled
         while sampled and next(iter(sampled.values())) <= self._records - SAMPLE:
             del sampled[next(iter(sampled))]
-        return len(sampled) > FAILED_MAX
+        return len(sampled) > FAILED_MAX and not self._policy.must_end
 
     def undecided_since(self) -> float | None:
         """The first failure of the oldest record that has had ``max_attempts`` calls, and is still retried."""
@@ -110,7 +111,10 @@ class Retries:
                 failing.attempts += 1
                 failing.counted_call, failing.counted_at = failing.calls, now
                 self._counted_at = now
-        if not self.is_outage and self._is_bad(failing, now, is_alone) and not self._may_be_skipping(entry):
+        if self._policy.must_end:
+            if failing.calls >= self._policy.max_attempts:
+                return True
+        elif not self.is_outage and self._is_bad(failing, now, is_alone) and not self._may_be_skipping(entry):
             return True
         delays_s = self._policy.delays_s
         heappush(self._due, (now + delays_s[min(failing.calls, len(delays_s)) - 1], entry.number, entry))
@@ -167,7 +171,8 @@ class Retries:
     def probe_at(self) -> float:
         """When a record should pass a full window, because only its call can show that the handler works."""
         has_succeeded = self._success_ended >= self._new_failure_ended
-        if not self.failing or (has_succeeded and self._success_began > self._counted_at and not self.is_outage):
+        is_shown = has_succeeded and self._success_began > self._counted_at and not self.is_outage
+        if not self.failing or is_shown or self._policy.must_end:
             return math.inf
         return self._probed_at + (PROBE_AFTER_SUCCESS_S if has_succeeded else PROBE_S)
 

@@ -12,17 +12,18 @@ import shlex
 import threading
 import time
 from collections.abc import Callable, Generator, Sequence
-from typing import Any, Unpack
+from typing import Any, Unpack, cast
 
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
 
 from .. import clock, crashes, telemetry
 from ..arguments import with_argument_checks
+from ..blocking.batch_sends import with_its_sends
 from ..blocking.client import Client
 from ..blocking.consumer import Consumer
 from ..errors import ArgumentError, ClientError
 from ..positions import TopicPartition
-from ..settings import ConsumerSettings
+from ..settings import ConsumerSettings, validate_settings
 from ..stop_signals import stop_on_sigterm
 from ..topics import DecodeError, Record, Topic
 from .applied import Applied
@@ -31,6 +32,7 @@ from .outbox import HEADER
 from .pace import Pace
 from .reading import StoredRecord, read_records
 from .restores import find_data_loss_evidence
+from .shown_offsets import ShownOffsets, format_offset_update
 from .sql import Sql, TransactionEndedError, log, run_with_reconnects
 from .write_lock import WriteLockSchedule
 
@@ -43,6 +45,16 @@ FIXED: ConsumerSettings = {
     "enable_auto_commit": False,
     "auto_offset_reset": "none",
     "isolation_level": "read_committed",
+    "safe": False,
+}
+_ENDS_AT_ERROR = "a handler's error ends it, without a retry or a dead letter. To pass a record, catch its error"
+# The settings of a consumer that ``run_consumer`` would not obey, each with the reason.
+NOT_OBEYED = {
+    **dict.fromkeys(("safe", "max_attempts", "retry_delays_ms", "dead_letter_topic"), _ENDS_AT_ERROR),
+    **dict.fromkeys(("enable_auto_commit", "auto_commit_interval_ms"), "each transaction stores its offsets"),
+    "auto_offset_reset": "it goes on at the offsets in logeion_offsets, and a new group at the oldest record",
+    "isolation_level": "it applies only committed records",
+    "group_id": "group= names its group",
 }
 ROW = "WHERE group_id = ? AND topic = ? AND partition_id = ?"
 # After a refusal, ``topic_id`` ends with this mark and the offset. The refusal lasts while that offset is stored.
@@ -74,7 +86,13 @@ def run_consumer(
 
     ``database`` is what ``run_relay`` takes. The handler writes through ``connection``, and neither commits nor rolls
     back. A transaction has up to ``max_poll_records`` records (default: 100). An event that a relay has published twice
-    is applied once. A new group starts at the beginning of the topics.
+    is applied once. A transaction waits for what the handler has sent, and a failed send is the handler's error.
+
+    A new group starts at the beginning of the topics. ``logeion group reset`` has no effect: the
+    next start logs that, with the SQL statement that does what the reset has asked.
+
+    ``settings`` are those of a consumer. Those about retries, dead letters, commits, the start and the isolation do not
+    apply, and raise ConfigError.
 
     Runs until ``stop`` is set, or with ``until="end"`` to the topics' end. An error of the database or the cluster is
     logged and retried, and raised after a minute without success. After any other error of the handler, the records
@@ -82,19 +100,26 @@ def run_consumer(
     the record. Raises StoredOffsetError, ConfigError.
 
     In the main thread, SIGTERM sets ``stop`` unless the program has a handler for it. The call then waits up to 20
-    seconds for the open transaction, and raises ``SystemExit(143)``.
+    seconds for the open transaction, and raises SystemExit. The process dies of the signal after its clean-up.
     """
     if not topics or not 0 < len(group) <= 255:
         raise ConfigError("run_consumer() needs at least one topic, and a group's name of 1 to 255 characters")
     if inspect.iscoroutinefunction(handler):
         raise HandlerNotRunError
-    for name, value in FIXED.items():
-        if settings.get(name, value) != value:
-            raise ConfigError(f"run_consumer() sets {name}={value!r} by itself: leave that setting out")
-    member = Member(client, topics, group, handler, settings | FIXED)
+    member = Member(client, topics, group, handler, _complete_settings(group, dict(settings)))
     stop = stop or threading.Event()
     with member.consumer, stop_on_sigterm(stop.set):
         run_with_reconnects(f"the consumer of group {group!r}", database, member.run_steps, stop)
+
+
+def _complete_settings(group: str, given: dict[str, Any]) -> ConsumerSettings:
+    """The consumer's settings, with those of a ``config``. Raises ConfigError for one that would not be obeyed."""
+    config = given.pop("config", None)
+    taken, own = validate_settings(ConsumerSettings, given, config), {**FIXED, "group_id": group}
+    for name, value in taken.items():
+        if name in NOT_OBEYED and (name, value) not in own.items():
+            raise ConfigError(f"run_consumer() does not obey {name}={value!r}, so leave it out: {NOT_OBEYED[name]}")
+    return cast(ConsumerSettings, taken | own)
 
 
 class Member:
@@ -121,6 +146,7 @@ class Member:
             on_lost=self._on_partitions_revoked,
             **settings,
         )
+        self._shown = ShownOffsets(client.cluster, self.consumer, group)
 
     def _on_partitions_assigned(self, partitions: list[TopicPartition]) -> None:
         if partitions:
@@ -142,6 +168,7 @@ class Member:
         while True:
             if self._must_seek.is_set():
                 self._seek_to_stored_offsets(sql)
+                self._shown.take_over(self._read_from)
             records = self._poll_records(sql)
             try:
                 ends = {tp: self.consumer.position(tp) for tp in self._read_from}
@@ -157,8 +184,7 @@ class Member:
                 continue
             if due:
                 check_at = clock.now() + CHECK_S
-                with contextlib.suppress(KafkaError):
-                    self.consumer.commit()  # only for the tools that show a group's lag
+                self._shown.show(self._read_from)
             if self.consumer.at_end:
                 return
             yield bool(records)
@@ -335,12 +361,10 @@ class Member:
             log.error("%s", note)
 
     def _format_skip_hint(self, topic: str, partition: int, offset: int) -> str:
-        group = self._group.replace("'", "''")
+        update = format_offset_update(self._group, TopicPartition(topic, partition), offset + 1)
         return (
             f"group {self._group!r} has failed at {topic}[{partition}] offset {offset}. Earlier "
-            f"records are committed. To skip it: UPDATE logeion_offsets SET next_offset = {offset + 1} "
-            f"WHERE group_id = '{group}' AND topic = '{topic}' AND partition_id = {partition} "
-            f"AND next_offset <= {offset}"
+            f"records are committed. To skip it: {update} AND next_offset <= {offset}"
         )
 
     def _lock_group_offsets(self, sql: Sql) -> None:
@@ -374,7 +398,7 @@ class Member:
             applied = {tp: Applied(sql, self._group, tp) for tp in ends}
             published_ms: dict[TopicPartition, int] = {}
             repeats: dict[TopicPartition, list[int]] = {}
-            with sql.guard_open_transaction():
+            with with_its_sends(), sql.guard_open_transaction():
                 for index, fetched in enumerate(records):
                     if sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index):
                         left = records[index:]

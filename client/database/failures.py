@@ -8,10 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from logeion.wire.errors import KafkaError
+from logeion.wire import errors
 
-from ..errors import ConnectError, ConnectionLostError, DeadlineError, TransactionError
+from ..errors import ConnectError, ConnectionLostError, DeadlineError, OpenTransactionError, TransactionError
 
+# A topic refuses this very record.
+EVENT_REFUSALS = (
+    errors.MessageTooLargeError,
+    errors.RecordListTooLargeError,
+    errors.InvalidRecordError,
+    errors.InvalidTimestampError,
+    errors.PolicyViolationError,
+)
 # Deadlocks and serialization failures, in PostgreSQL and in MySQL.
 CONFLICTS: set[str | int] = {"40001", "40P01", 1020, 1213}
 # Prefixes of SQLSTATEs.
@@ -39,7 +47,11 @@ CHAIN_MAX = 10
 
 def is_temporary(error: BaseException) -> bool:
     """Whether the same work may succeed later, on a new connection."""
-    if isinstance(error, KafkaError | TransactionError | ConnectError | ConnectionLostError | DeadlineError):
+    if isinstance(error, OpenTransactionError):
+        return False  # the consumer has waited for its whole timeout already
+    if isinstance(error, EVENT_REFUSALS):
+        return False
+    if isinstance(error, errors.KafkaError | TransactionError | ConnectError | ConnectionLostError | DeadlineError):
         return True
     for cause in _database_error_chain(error):
         code = _driver_error_code(cause)

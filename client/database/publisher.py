@@ -21,6 +21,7 @@ from ..blocking.producer import Producer
 from ..errors import TransactionFailedError
 from ..net.metadata import TopicInfo
 from ..partitioner import by_murmur2
+from .failures import EVENT_REFUSALS
 from .outbox import HEADER, WEEK_S, now_ms
 from .sql import Sql, log, placeholders
 
@@ -28,13 +29,6 @@ BATCH_EVENTS, BATCH_BYTES = 500, 8 * 1024 * 1024
 POLL_S, CHECK_S, RETRY_MAX_MS = 0.1, 1.0, 600_000
 GRACE_S = 5.0  # for a topic's creation, or the election of a leader
 TOPIC_REFUSALS = (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError, errors.InvalidTopicError)
-EVENT_REFUSALS = (
-    errors.MessageTooLargeError,
-    errors.RecordListTooLargeError,
-    errors.InvalidRecordError,
-    errors.InvalidTimestampError,
-    errors.PolicyViolationError,
-)
 BLOCKED = "(SELECT blocks FROM logeion_outbox WHERE retry_ms > ?)"
 KEY_IS_FREE = f"(retry_ms IS NULL OR retry_ms <= ?) AND key_hash NOT IN {BLOCKED}"
 HEADERS = msgspec.msgpack.Decoder(list[tuple[str, bytes | None]])

@@ -40,7 +40,7 @@ def run_relay(
     cluster is logged and retried, and raised after a minute without success. Raises ConfigError.
 
     In the main thread, SIGTERM sets ``stop`` unless the program has a handler for it. The call then waits up to 20
-    seconds for the open transaction, and raises ``SystemExit(143)``.
+    seconds for the open transaction, and raises SystemExit. The process dies of the signal after its clean-up.
     """
     if until not in (None, "end"):
         raise errors.ConfigError(f"until={until!r}: must be 'end' or None")

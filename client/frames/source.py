@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
 
@@ -10,22 +9,15 @@ from logeion.wire.batch import verify_crc
 from logeion.wire.errors import OffsetOutOfRangeError
 from logeion.wire.records import Record, decode_batch_records
 
-from .. import clock
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.scan import Scan
-from ..errors import DeadlineError, GapError
+from ..errors import GapError, OpenTransactionError
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 
-log: logging.Logger = logging.getLogger("logeion.client")
 # The keys, values and headers of one chunk, unless one record is larger.
 CHUNK_BYTES = 4 * 2**20
 _HEADER_BYTES = 100
-LOOK_AGAIN_S, TELL_AFTER_S = 0.05, 2.0
-
-
-class OpenTransactionError(DeadlineError):
-    """A transaction that was open at the start of a scan has not ended in time."""
 
 
 class Span(NamedTuple):
@@ -57,27 +49,18 @@ class Chunk(NamedTuple):
 async def fetch_scan_bounds(cluster: Cluster, topic: str, since_ms: int | None, *, wait: bool) -> Bounds:
     """Fixes the offsets. Raises KafkaError, and DeadlineError for a transaction that stays open.
 
-    A reader of committed records stops at the oldest open transaction, although committed records may follow it. So the
-    ends are the high watermarks, and the scan waits for the transactions that are open below them.
+    With ``wait`` the ends lie behind the open transactions, and the call waits for those. Else they lie before them.
     """
     info = await cluster.retrying(lambda: cluster.topic(topic, fresh=True), what=f"metadata of {topic!r}")
     numbers = [partition.index for partition in info.partitions]
-    async with Consumer(cluster) as everything, Consumer(cluster, isolation_level="read_committed") as committed:
-        ends = await (everything if wait else committed).offsets(topic, numbers, LATEST)
-        began, warned, blocked = clock.now(), False, numbers
-        while True:
-            stable = await committed.offsets(topic, blocked, LATEST)
-            if not (blocked := [number for number in blocked if stable[number] < ends[number]]):
-                break
-            reason = f"{topic}[{blocked[0]}] has an open transaction at offset {stable[blocked[0]]}"
-            if clock.now() - began >= cluster.deadline_s:
-                hint = "`logeion transaction ls --open` shows it; wait=False reads only the records before it"
-                raise OpenTransactionError(f"{reason}, which has not ended within {cluster.deadline_s:g} s", hint)
-            if not warned and clock.now() - began >= TELL_AFTER_S:
-                warned = True
-                log.warning("%s; waiting for its end", reason)
-            await clock.sleep(LOOK_AGAIN_S)
-        starts = await everything.offsets(topic, numbers, EARLIEST if since_ms is None else max(since_ms, 0))
+    async with Consumer(cluster, isolation_level="read_committed") as consumer:
+        ends = await (consumer.uncommitted_offsets if wait else consumer.offsets)(topic, numbers, LATEST)
+        try:
+            await consumer.wait_for_transactions({TopicPartition(topic, n): end for n, end in ends.items()})
+        except OpenTransactionError as error:
+            error.hint += "; wait=False reads only the records before it"
+            raise
+        starts = await consumer.uncommitted_offsets(topic, numbers, EARLIEST if since_ms is None else max(since_ms, 0))
     spans = [Span(n, starts[n] if 0 <= starts[n] < ends[n] else ends[n], ends[n]) for n in numbers]
     return Bounds(info.topic_id, spans)
 

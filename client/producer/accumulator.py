@@ -197,12 +197,16 @@ class Accumulator:
             queue = queues.get((topic, partition))
             if queue is None or (batch := queue.open) is None or partition >= counts[topic]:
                 break
-            if batch.size + size > queue.batch_bytes or moved_bytes + size > room or future._waiting is not None:
+            if batch.size + size > queue.batch_bytes or moved_bytes + size > room:
                 break
             future._index = len(batch.entries)
             batch.entries.append((timestamp_ms, key, value, headers))
             batch.size += size
             future._batch = batch  # set last: other threads read the index once the batch is set
+            if future._waiting is not None:
+                for notify in future._waiting:
+                    batch.callbacks.append((future._index, notify))
+                future._waiting = None
             stage.popleft()
             moved += 1
             moved_bytes += size

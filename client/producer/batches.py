@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from logeion.wire.errors import LogeionError
 
+from ..work import SEEN, Failure
 from .record_bytes import BATCH_OVERHEAD, Encoded, Entry, record_size_upper_bound
 
 SEQUENCE_LIMIT = 1 << 31
@@ -14,29 +15,6 @@ MARGIN = 0.9
 # The most bytes that a Produce request adds to a batch, beside the name of its topic.
 BATCH_ENVELOPE, TOPIC_NAME_MAX = 20, 249
 Done = Callable[["OutgoingBatch"], object]
-
-
-class Failure:
-    """Records of one topic that have failed with one error, and which of them the program has looked at."""
-
-    __slots__ = ("at", "error", "logged", "merged", "seen", "topic")
-
-    def __init__(self, topic: str, error: BaseException, records: int, now: float) -> None:
-        self.topic: str = topic
-        self.error: BaseException = error
-        self.at: float = now
-        self.seen: bytearray = bytearray(records)  # 1 at a record's index, set by any thread
-        self.merged: int = 0  # further unseen records, which no future leads to
-        self.logged: bool = False
-
-    @property
-    def unseen_count(self) -> int:
-        """The number of records whose error the program has not got."""
-        return self.merged + self.seen.count(0)
-
-    def mark_all_seen(self) -> None:
-        """Notes that the program has got the error of all records."""
-        self.seen, self.merged = bytearray(b"\1" * len(self.seen)), 0
 
 
 class OutgoingBatch:
@@ -94,11 +72,16 @@ class OutgoingBatch:
             batch, index = found, index - start
         return batch, index
 
+    def locate_failure(self, index: int) -> tuple[Failure, int] | None:
+        """(the failure of the record at ``index``, the record's index there); None unless it has failed."""
+        batch, index = self.locate_record(index)
+        return None if batch.failure is None else (batch.failure, index)
+
     def get_error_and_mark_seen(self, index: int) -> LogeionError | None:
         """The error of the record at ``index``, for the program: from now on the failure counts as seen."""
         batch, index = self.locate_record(index)
         if batch.failure is not None:
-            batch.failure.seen[index] = 1
+            batch.failure.seen[index] = SEEN
         return batch.error
 
     def split(self, most: int) -> list[OutgoingBatch]:

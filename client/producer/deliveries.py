@@ -11,8 +11,9 @@ from logeion.wire.errors import LogeionError
 
 from ..arguments import coerce_argument
 from ..telemetry import SENT, Span, error_type_label
+from ..work import Failure, Hold
 from .batches import Done, OutgoingBatch
-from .failures import Failures
+from .failures import NAMED, Failures, name_record
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -42,7 +43,8 @@ def build_record_metadata(batch: OutgoingBatch, index: int, timestamp_ms: int) -
 class Delivery:
     """The result of sending one record. Await it for the RecordMetadata; it raises the record's error.
 
-    An error that the program does not get by ``await``, ``result`` or ``exception`` is logged.
+    An error that the program does not get by ``await``, ``result`` or ``exception`` is logged, and ``flush``
+    raises it.
     """
 
     __slots__ = ("_batch", "_index", "_on_wait", "_timestamp_ms")
@@ -65,6 +67,25 @@ class Delivery:
     def peek(self) -> LogeionError | None:
         """Internal: like ``exception``, but the failure does not count as seen by the program."""
         return self._batch.locate_record(self._index)[0].error
+
+    @property
+    def is_watched(self) -> bool:
+        """Internal: False, because a callback must ask for the error itself."""
+        return False
+
+    def locate_failure(self) -> tuple[Failure, int] | None:
+        """Internal: the record's failure, and its index there."""
+        return self._batch.locate_failure(self._index)
+
+    def attach_holds(self, holds: list[Hold]) -> None:
+        """Internal: calls each hold once the record is done."""
+        batch, index = self._batch.locate_record(self._index) if self._batch.parts else (self._batch, self._index)
+        for hold in holds:
+            hold.send = self
+            if batch.done:
+                hold(batch)
+            else:
+                batch.callbacks.append((index, hold))
 
     def result(self) -> RecordMetadata:
         """The record's place. Raises the record's error, or asyncio.InvalidStateError before it is done."""
@@ -141,7 +162,9 @@ def record_batch_outcome(failures: Failures, batch: OutgoingBatch) -> None:
     """Adds a batch that is acknowledged or has failed to the metrics, and a failed one to ``failures``."""
     SENT.add(len(batch.entries), batch.topic, error_type_label(batch.error))
     if batch.error is not None:
-        batch.failure = failures.add(batch.topic, batch.error, len(batch.entries))
+        first = batch.entries[:NAMED]
+        names = [name_record(batch.topic, batch.partition, key, value, stamp) for stamp, key, value, _ in first]
+        batch.failure = failures.add(batch.topic, batch.error, len(batch.entries), names)
 
 
 def as_bytes(data: Any, part: str) -> bytes | None:

@@ -1,13 +1,14 @@
-"""Failed records whose error the program has not looked at: they are logged, and on request raised."""
+"""Failed records whose error the program has not looked at: they are logged, and ``flush`` raises them."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Container, Iterable
+import sys
+from collections.abc import Container, Iterable, Sequence
 
 from .. import clock
 from ..errors import ClosedError
-from .batches import Failure
+from ..work import Failure
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -19,6 +20,8 @@ INTERVAL_S = 10.0
 CAUSES = 5
 # With more failures than this, those of one topic and kind are merged. Looking at them then no longer counts.
 KEPT = 10_000
+# How many records of a failed batch keep their names, and how much of a key is in a name.
+NAMED, KEY_BYTES = 8, 60
 
 
 class Failures:
@@ -29,14 +32,17 @@ class Failures:
         self.raises: bool = False  # the setting ``raise_on_failure``
         self.muted: bool = False  # the producer's user reports all failures itself
         self.counted: bool = False  # a warning has counted the records that fail because the producer ends
+        self.sent_during: object = (
+            None  # ``identify_handling`` at the program's last send, if that was in an ``except``
+        )
         self._known = known
         self._kept: list[Failure] = []
         self._timer: clock.Timer | None = None
         self._quiet_until = 0.0
 
-    def add(self, topic: str, error: BaseException, records: int) -> Failure:
+    def add(self, topic: str, error: BaseException, records: int, names: Sequence[str] = ()) -> Failure:
         """Notes that these records have failed. Their futures mark them as seen in the result."""
-        failure = Failure(topic, error, records, clock.now())
+        failure = Failure(topic, error, records, clock.now(), names)
         if not self.muted:
             if len(self._kept) >= KEPT:
                 self._compact_failures()
@@ -46,12 +52,17 @@ class Failures:
         return failure
 
     def raise_unseen_error(self) -> None:
-        """With ``raises``, raises the first error that the program has not seen. Its note counts the other ones."""
-        if self.raises and (unseen := self._unseen_failures()):
-            error = unseen[0].error
-            error.add_note(_format_summary(unseen))
-            for failure in unseen:
-                failure.mark_all_seen()
+        """With ``raises``, raises the first error that the program has not seen. Notes name its record, and count all.
+
+        It hides no exception that was raised, or raised on, after the last send: the caller is then cleaning up.
+        """
+        if not self.raises or not (sys.exception() is None or identify_handling() == self.sent_during):
+            return
+        if taken := list(filter(None, map(Failure.take_for_caller, self._unseen_failures()))):
+            error = taken[0].error
+            error.add_note(_format_summary(taken))
+            for name in taken[0].names[:1]:
+                error.add_note(f"the first is {name}")
             raise error
 
     def report_remaining(self) -> None:
@@ -104,10 +115,25 @@ class Failures:
     def _compact_failures(self) -> None:
         kept = self._unseen_failures()
         if len(kept) > KEPT // 2:
-            kept = _merge_failures(f for f in kept if f.logged and self.raises) + _merge_failures(
-                f for f in kept if not f.logged
+            # A handler or a loop reports its own failures.
+            loose = [f for f in kept if not any(hold.work.owner.answers for hold in f.holds)]
+            kept = _merge_failures(f for f in loose if f.logged and self.raises) + _merge_failures(
+                f for f in loose if not f.logged
             )
         self._kept = kept
+
+
+def identify_handling() -> object:
+    """Which exception the caller handles, and where. A reference to it would keep all objects of its frames alive."""
+    _, error, traceback = sys.exc_info()
+    return id(error), traceback and (id(traceback), traceback.tb_frame.f_code, traceback.tb_lasti)
+
+
+def name_record(topic: str, partition: int | None, key: bytes | None, value: bytes | None, timestamp_ms: int) -> str:
+    """What tells a failed record from others."""
+    place = f"topic {topic!r}" if partition is None else f"{topic}[{partition}]"
+    its_key = "no key" if key is None else f"the key {key[:KEY_BYTES]!r}{'…' * (len(key) > KEY_BYTES)}"
+    return f"the record for {place} with {its_key}, a value of {len(value or b'')} bytes, and timestamp {timestamp_ms}"
 
 
 def _merge_failures(failures: Iterable[Failure]) -> list[Failure]:
@@ -116,7 +142,7 @@ def _merge_failures(failures: Iterable[Failure]) -> list[Failure]:
     for failure in failures:
         kind = failure.topic, type(failure.error)
         if kind not in found:
-            found[kind] = Failure(failure.topic, failure.error, 0, failure.at)
+            found[kind] = Failure(failure.topic, failure.error, 0, failure.at, failure.names)
             found[kind].logged = failure.logged
         found[kind].merged += failure.unseen_count
     return list(found.values())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 import time
 import weakref
 from collections import deque
@@ -22,12 +23,13 @@ from ..net.cluster import Cluster
 from ..partitioner import Partitioner
 from ..registry.registered import Registered, UnregisteredError
 from ..topics import Topic, TopicName
+from ..work import call_soon, caller_id, hold_send, loops, works
 from .accumulator import Accumulator, OutgoingBatch, Staged
 from .batches import Done
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
 from .deliveries import as_bytes, end_span_when_done, record_batch_outcome
-from .failures import Failures
+from .failures import Failures, identify_handling
 from .placement import Placement
 from .record_bytes import (
     GivenHeaders,
@@ -39,6 +41,7 @@ from .record_bytes import (
 from .record_bytes import Headers as Headers
 from .sender import REQUESTS_IN_FLIGHT, Sender
 from .sender import format_unsent_records as format_unsent_records
+from .task_sends import TaskSend
 from .transaction_accumulator import TransactionAccumulator
 from .transaction_requests import TransactionRequests
 from .transaction_sender import TransactionSender
@@ -86,12 +89,13 @@ class Producer:
         transactional_id: str | None = None,
         transaction_timeout_ms: float = 60_000,
         max_transaction_version: int = 2,
-        raise_on_failure: bool = False,
+        raise_on_failure: bool | None = None,
     ) -> None:
         """Sizes are in bytes, times in milliseconds. Raises ConfigError.
 
         Without ``linger_ms`` a batch lingers for 5 ms, or less if a caller waits for one of its records.
         Without ``max_request_size`` the connection's setting counts.
+        Without ``raise_on_failure`` a producer raises unless it is transactional: its commit does that.
         """
         if acks not in ACKS:
             raise ConfigError(f"acks={acks!r}: must be 'all', 1 or 0")
@@ -150,7 +154,11 @@ class Producer:
         self._clock = clock.now
         self.failures: Failures = self._sender.failures
         """Internal: the failed records that the program has not looked at."""
-        self.failures.raises = raise_on_failure
+        self.failures.raises = transactional_id is None if raise_on_failure is None else raise_on_failure
+        self.maker: int = caller_id()
+        """Internal: the task that has made the producer."""
+        self.is_held: bool = transactional_id is None
+        """Internal: whether records and jobs wait for its sends. A transaction commits them with their inputs."""
         self._accumulator.on_done = partial(record_batch_outcome, self.failures)
         # For a program that ends without closing the producer, and without cancelling the tasks of its loop.
         self._last_log = weakref.finalize(self, self.failures.log_now)
@@ -261,6 +269,12 @@ class Producer:
             coerce_argument("topic", topic, TopicName)
         if partition is not None:
             partition = validate_partition(partition)
+        self.failures.sent_during = None if sys.exception() is None else identify_handling()
+        # Before the first wait: a handler that has left this call to a task may end meanwhile.
+        holds = hold_send(self) if self.is_held and (loops or works.get()) else []
+        in_task = None
+        if holds and (task := asyncio.current_task()) and getattr(task.get_coro(), "cr_frame", None) is sys._getframe():
+            in_task, holds = TaskSend(task, holds), []
         try:
             with Turn(self._lines, topic.name if isinstance(topic, Topic) else topic) as turn:
                 try:
@@ -293,10 +307,15 @@ class Producer:
                         except TimeoutError:
                             raise full from None
         except BaseException as error:
+            for hold in holds:
+                hold()
             if span is not None:
                 span.end(error)
             raise
         delivery = Delivery(batch, index, stamp, self.on_wait)
+        delivery.attach_holds(holds)
+        if in_task is not None:
+            in_task.delivery = delivery
         return await (delivery if span is None else end_span_when_done(delivery, span))
 
     def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:
@@ -359,16 +378,24 @@ class Producer:
         topic, value, key = self.encoded(topic, value, key)
         headers = validate_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else validate_timestamp(timestamp_ms, topic)
-        if telemetry.tracer is None or not self._traced:
-            batch, index = self.place(topic, value, key, headers, partition, stamp)
-            return Delivery(batch, index, stamp, self.on_wait)
-        span, headers = telemetry.tracer.send(topic, headers)
+        self.failures.sent_during = None if sys.exception() is None else identify_handling()
+        span = None
+        if telemetry.tracer is not None and self._traced:
+            span, headers = telemetry.tracer.send(topic, headers)
         try:
             batch, index = self.place(topic, value, key, headers, partition, stamp)
         except BaseException as error:
-            span.end(error)
+            if span is not None:
+                span.end(error)
             raise
-        return end_span_when_done(Delivery(batch, index, stamp, self.on_wait), span)
+        delivery = Delivery(batch, index, stamp, self.on_wait)
+        if self.is_held and (loops or works.get()):
+            delivery.attach_holds(hold_send(self))
+        return delivery if span is None else end_span_when_done(delivery, span)
+
+    def hurry(self) -> None:
+        """Internal: ends the linger of the records so far. Any thread may call this."""
+        call_soon(self._loop, self._sender.hurry)
 
     def place(
         self,
@@ -447,8 +474,8 @@ class Producer:
     async def flush(self) -> None:
         """Sends all records now and waits until each is acknowledged or has failed.
 
-        Does not wait for records that are sent meanwhile. With ``raise_on_failure`` it then raises the first error that
-        the program has not looked at.
+        Does not wait for records that are sent meanwhile. It then raises the first error that the program has not
+        looked at.
         """
         await self._sender.flush()
         self.failures.raise_unseen_error()
@@ -465,8 +492,8 @@ class Producer:
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.
 
-        A warning with their number is logged, unless ``told`` says that the caller has logged one. With
-        ``raise_on_failure`` the call then raises as ``flush`` does.
+        A warning with their number is logged, unless ``told`` says that the caller has logged one. The call then
+        raises as ``flush`` does.
         """
         if self._closed:
             return

@@ -160,7 +160,12 @@ class Sender:
 
         So a single caller never waits for the linger. Of many callers, those that come during a request share the next.
         """
-        if not batch.tries and not self._awaited:
+        if not batch.tries:
+            self.hurry()
+
+    def hurry(self) -> None:
+        """Sends the open batches as soon as no request is in flight."""
+        if not self._awaited and self._accumulator.records:
             self._awaited = True
             self.wake()
 

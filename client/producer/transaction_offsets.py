@@ -71,6 +71,12 @@ class TransactionSource:
         stored = position.progress.stored
         return position.tp in self._chosen or (stored is not None and stored[0] != position.progress.settled)
 
+    async def wait_for_other_sends(self) -> None:
+        """Waits for what the consumer's loop has sent outside the transaction. Raises the error of such a send."""
+        if (sends := self._member.commits.sends) is not None:
+            await sends.wait_for_sends(None)
+            sends.check()
+
     def has_uncommitted_progress(self) -> bool:
         """Whether the consumer has read anything that is not committed."""
         self._finish()

@@ -188,6 +188,8 @@ class TransactionSender(Sender):
         self._flushing += 1  # the records leave while the offsets are sent
         self.wake()
         try:
+            for source in self._sources:
+                await source.wait_for_other_sends()
             if not any(source.has_uncommitted_progress() for source in self._sources):
                 await self.flush()
                 if not self.state.started:

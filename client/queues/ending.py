@@ -19,6 +19,7 @@ from .. import clock
 from ..admin.admin import Admin
 from ..admin.queues import Backlog
 from ..consumer.consumer import list_offsets
+from ..consumer.open_transactions import TransactionWatch
 from ..errors import error_from_code
 from ..net.cluster import Cluster
 from ..permissions import add_missing_permission
@@ -42,6 +43,7 @@ class Ending:
         self._passed: set[TopicPartition] = set()  # their last job was newer than the start
         self._open: set[Lock] = set()  # the older jobs whose outcomes the brokers may lack
         self._check_at = math.inf
+        self._transactions = TransactionWatch(cluster)
         # Nobody may fetch during a check: the backlog would count that job as taken, and the stop would release it.
         self._turn = asyncio.Lock()
 
@@ -96,9 +98,13 @@ class Ending:
             end = min(first_end, latest.get(tp, 0))  # the topic may be deleted
             backlog = backlogs.get(tp, Backlog(None, None))
             # Apache Kafka does not count waiting jobs, and its stored start can stay before finished ones.
-            none_waits = 0 in (backlog.waiting, backlog.lag) and stable.get(tp, 0) >= end
-            drained = none_waits or (backlog.start_offset or 0) >= end
+            none_waits, open_from = 0 in (backlog.waiting, backlog.lag), stable.get(tp, 0)
+            drained = (none_waits and open_from >= end) or (backlog.start_offset or 0) >= end
             if end and not drained and tp not in self._passed:
+                if none_waits or (backlog.start_offset or 0) >= open_from:
+                    self._transactions.on_stable_offset(tp, open_from, end)
+                    self._transactions.on_reader_at(tp, open_from, end)
+                    await self._transactions.check_waits()
                 return
         if delayed := sum(backlog.delayed or 0 for tp, backlog in backlogs.items() if tp in ends):
             log.warning("queue %r: jobs that wait for a retry are left for the next run: %d", self._group, delayed)

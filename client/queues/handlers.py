@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 import logging
@@ -10,10 +11,15 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
+from .. import clock
 from ..consumer.failure_log import FailureLog
 from ..errors import ArgumentError, HandlerNotRunError
+from ..handler_context import own_app_context
 from .django_connections import DjangoScope
+from .failed_jobs import FailedJobs
 from .jobs import Job
+
+COUNT_CHECK_S = 2.0
 
 
 def check_handler(handler: Callable[..., object], *, may_await: bool, owner: str = "queue") -> None:
@@ -38,20 +44,31 @@ def check_handler_result(result: object, owner: str = "queue") -> None:
 
 
 @contextlib.contextmanager
-def log_failed_jobs(group: str) -> Iterator[FailureLog]:
-    """The log for one call of ``run``."""
+def log_failed_jobs(group: str, loop: asyncio.AbstractEventLoop) -> Iterator[FailureLog]:
+    """The log for one call of ``run``. A timer on the queue's ``loop`` logs the count, also if no more jobs fail."""
     failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed")
+    is_running = True
+
+    def log_count_if_due() -> None:
+        if is_running:
+            failures.flush(clock.now())
+            clock.call_later(COUNT_CHECK_S, log_count_if_due)
+
+    loop.call_soon_threadsafe(log_count_if_due)
     try:
         yield failures
     finally:
+        is_running = False
         failures.flush()
 
 
 @contextlib.contextmanager
-def guard_job_attempt(group: str, job: Job[Any, Any], django: DjangoScope, failures: FailureLog) -> Iterator[None]:
+def guard_job_attempt(
+    group: str, job: Job[Any, Any], django: DjangoScope, failures: FailureLog, failed: FailedJobs
+) -> Iterator[None]:
     """Like ``with job:``, but the handler's exception is logged instead of raised."""
     try:
-        with django, job:
+        with failed.watch_attempt((job.topic, job.partition, job.offset)), django, job, own_app_context():
             yield
     except HandlerNotRunError:
         raise

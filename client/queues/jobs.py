@@ -15,6 +15,8 @@ from ..errors import ClientError, RejectError
 from ..forks import not_picklable_error, used_after_fork_error
 from ..net.cluster import Cluster
 from ..topics import Record
+from ..work import Work, works
+from .job_sends import QueueSends, when_all_sent
 from .locks import Lock
 from .machine import DONE
 from .member import log
@@ -34,19 +36,21 @@ class Home(NamedTuple):
     worker: Worker
     run: Run | None
     group: str
+    sends: QueueSends
 
 
 class Receipt:
     """An acknowledgement on its way. ``await`` the receipt, or call ``result``, to wait until it is durable.
 
     Both raise LockLostError if the broker does not confirm the acknowledgement. A warning is logged in any case.
+    They raise the error of a send that has kept the job from being accepted.
     """
 
-    __slots__ = ("_home", "_lock")
+    __slots__ = ("_home", "_job", "_lock")
 
-    def __init__(self, home: Home, lock: Lock) -> None:
+    def __init__(self, job: Job[Any, Any]) -> None:
         """Internal: ``accept``, ``release`` and ``reject`` of a ``Job`` make it."""
-        self._home, self._lock = home, lock
+        self._job, self._home, self._lock = job, job._home, job._lock
 
     def __await__(self) -> Generator[Any, None, None]:
         if self._home.run is not None:
@@ -62,8 +66,8 @@ class Receipt:
 
     async def _wait_for_confirmation(self) -> None:
         await self._home.worker.wait_for_confirmation(self._lock)
-        if self._lock.error is not None:
-            raise self._lock.error
+        if (error := self._job._send_error or self._lock.error) is not None:
+            raise error
 
 
 class Job(Generic[K, V]):
@@ -71,6 +75,9 @@ class Job(Generic[K, V]):
 
     ``with job:`` (or ``async with``) accepts the job at the end of the block. An exception releases the job, and is
     raised on. Any thread may end a job, and no call waits for the broker. ``delivery_count`` is 1 at the first attempt.
+
+    An accepted job first waits for the records that it has sent. If one fails and the program has not looked at its
+    error, the job is released instead.
 
     A failed acknowledgement is logged as a warning, and the job may run again. That happens if the connection breaks,
     or if the partition's leader moves or restarts while the job runs. To be sure, wait for the receipt:
@@ -101,6 +108,10 @@ class Job(Generic[K, V]):
         """The number of this attempt, from 1."""
         self._span: telemetry.Span | None = None
         self._failure = ""  # the type of the exception that has left ``with job:``
+        self._work: Work | None = None  # of its ``with``
+        self._works: list[Work] = []  # all whose sends count for it
+        self._outer_works: tuple[Work, ...] = ()
+        self._send_error: BaseException | None = None
         if (tracer := telemetry.tracer) is not None:
             place = (self.topic, self.partition, self.offset)
             self._span = tracer.process(home.group, *place, self.headers, self.delivery_count)
@@ -117,7 +128,7 @@ class Job(Generic[K, V]):
         return self._lock.error is not None
 
     def accept(self) -> Receipt:
-        """Marks the job as done: the queue does not deliver it again."""
+        """Marks the job as done. Once its sends have succeeded, the queue does not deliver it again."""
         return self._acknowledge(ACK_ACCEPT)
 
     @with_argument_checks
@@ -139,11 +150,17 @@ class Job(Generic[K, V]):
 
     def __enter__(self) -> Job[K, V]:
         self._lock.entered = True
+        if self._work is None:
+            self._work, self._outer_works = Work(), works.get()
+            self._works = self._home.sends.take_steps(self._lock)
+            self._works.append(self._work)
+        works.set((self._work,))
         if self._span is not None:
             self._span.enter()
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        works.set(self._outer_works)
         if isinstance(error, BaseException):
             self._failure = telemetry.error_type_label(error)
         self._end_span()
@@ -164,13 +181,47 @@ class Job(Generic[K, V]):
         # Of several threads only one sets the outcome. A signal handler could not wait for a lock here.
         if (earlier := self._ended.setdefault("outcome", outcome)) != outcome:
             raise ClientError(f"{self._lock}: the job is already {DONE[earlier]}", "end each job once")
-        if not self._lock.entered:
+        if self._work is None:
             self._end_span()
+            self._works += home.sends.take_steps(self._lock)
+        elif outcome == ACK_ACCEPT:
+            self._work.is_open = False
+        else:
+            self._work.dismiss()
+        for work in self._works if outcome == ACK_ACCEPT else ():
+            if work.pending or work.failed:
+                self._call_on_loop(self._wait_for_sends)
+                break
+        else:
+            self._call_on_loop(partial(self._report_outcome, outcome, reason, clock.now()))
+        return Receipt(self)
+
+    def _call_on_loop(self, call: Callable[[], None]) -> None:
         try:
-            home.worker.queue_call_threadsafe(partial(self._report_outcome, outcome, reason, clock.now()))
+            self._home.worker.queue_call_threadsafe(call)
         except RuntimeError:
-            log.warning("%s: a job is not %s, and may run again: its event loop has ended", self._lock, DONE[outcome])
-        return Receipt(home, self._lock)
+            outcome = DONE[self._ended["outcome"]]
+            log.warning("%s: a job is not %s, and may run again: its event loop has ended", self._lock, outcome)
+
+    def _wait_for_sends(self) -> None:
+        """The job still counts as running, so its lock is renewed."""
+        if self._lock.running_since is not None and self._lock not in self._home.sends.awaited:
+            self._lock.entered = True
+            self._home.sends.awaited[self._lock] = self._end_after_sends
+            when_all_sent(self._works, partial(self._call_on_loop, self._end_after_sends))
+
+    def _end_after_sends(self, error: BaseException | None = None) -> None:
+        if self._home.sends.awaited.pop(self._lock, None) is None:
+            return
+        for work in self._works:
+            error = work.take_error() or error
+        if error is None:
+            return self._report_outcome(ACK_ACCEPT, None, clock.now())
+        if self._work is not None:
+            self._work.dismiss()
+        self._send_error, self._failure = error, telemetry.error_type_label(error)
+        self._home.sends.on_job_failed(self._lock, error)
+        return self._report_outcome(ACK_RELEASE, acknowledgement_reason(error), clock.now())
 
     def _report_outcome(self, outcome: int, reason: Reason | None, ended_at: float) -> None:
         if self._lock.running_since is not None:

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
-import functools
 import shlex
 
 from logeion.wire import errors
 
-from ..admin.admin import Admin
 from ..admin.queue_setup import QueueSetup
-from ..admin.queues import AUTO_OFFSET_RESET, DEAD_LETTER_TOPIC
+from ..admin.queues import AUTO_OFFSET_RESET
 from ..errors import said
 from ..net.cluster import Cluster
 from ..permissions import name_permission_on_denial
@@ -37,29 +34,12 @@ async def start_at_earliest(cluster: Cluster, group: str) -> None:
 
 
 async def apply_safe_settings(cluster: Cluster, group: str) -> None:
-    """Carries out ``safe=True``. A worker that may not do so takes no job. Raises LogeionError."""
+    """Sets up retry delays and dead letters. A worker that may not do so takes no job. Raises LogeionError."""
     try:
         await QueueSetup(cluster, group).apply_safe_defaults()
     except _DENIED as error:
         raise errors.ConfigError(
-            f"safe=True: this client may not set up queue {group!r} ({said(error)}). Run `logeion queue setup "
+            f"this client may not set up queue {group!r} ({said(error)}). Run `logeion queue setup "
             f"{shlex.quote(group)}` as an administrator. A worker then needs permission to describe the group's "
-            "settings, and to write to the dead-letter topic"
+            "settings, and to write to the dead-letter topic. With safe=False a worker takes the queue as it is"
         ) from error
-
-
-async def warn_if_jobs_are_dropped(cluster: Cluster, group: str) -> None:
-    """Warns of a queue without dead letters, if this client may see the queue's settings."""
-    with contextlib.suppress(errors.LogeionError):
-        settings = await Admin(cluster).queue_configs(group)
-        if not any(setting.name == DEAD_LETTER_TOPIC and setting.value for setting in settings):
-            _warn_once_of_dropped_jobs(cluster.metadata.cluster_id, group)
-
-
-@functools.lru_cache(maxsize=1024)
-def _warn_once_of_dropped_jobs(cluster_id: str | None, group: str) -> None:
-    log.warning(
-        "queue %r drops a job that is rejected or fails in all attempts, because it has no dead-letter topic. "
-        "Pass safe=True to client.queue, or run `logeion queue setup %s`. safe=False turns this warning off",
-        *(group, shlex.quote(group)),
-    )

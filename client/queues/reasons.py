@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from logeion.wire.reasons import Reason, make_bounded_reason
 
+from ..address_secrets import remove_address_secrets
+
 
 def acknowledgement_reason(cause: object) -> Reason | None:
     """Never raises, because the job must end in any case."""
@@ -17,4 +19,4 @@ def acknowledgement_reason(cause: object) -> Reason | None:
         text = str(cause)
     except Exception:
         text = ""
-    return make_bounded_reason(name, text)
+    return make_bounded_reason(name, remove_address_secrets(text))

@@ -62,8 +62,8 @@ class Worker:
             limits[name] = value = settings.get(name, default)
             if not isinstance(value, int) or not 1 <= value < 2**31:
                 raise ConfigError(f"{name}={value!r}: must be a whole number from 1 to {2**31 - 1}")
-        self._safe = settings.get("safe")
-        if not isinstance(self._safe, bool | None):
+        self._safe = settings.get("safe", True)
+        if not isinstance(self._safe, bool):
             raise ConfigError(f"safe={self._safe!r}: must be True or False")
         self._cluster, self._group, self._topics = cluster, group, topics
         self._from_earliest = settings.get("auto_offset_reset", "earliest") == "earliest"
@@ -180,6 +180,13 @@ class Worker:
         """Waits for a condition on the machine or its locks."""
         while not condition():
             await self._changed.wait()
+
+    async def wait_for_outcomes(self, condition: Callable[[], bool], timeout_s: float) -> None:
+        """Waits, for a limited time, for a condition on the outcomes that the program has given so far."""
+        self._run_queued_calls()
+        with contextlib.suppress(TimeoutError):
+            async with clock.timeout(timeout_s):
+                await self.wait_until(condition)
 
     def stop(self) -> None:
         """Hands out no more jobs, and releases those that were fetched ahead."""
@@ -343,8 +350,6 @@ class Worker:
             await preparation.start_at_earliest(self._cluster, self._group)
         if self._safe:
             await preparation.apply_safe_settings(self._cluster, self._group)
-        elif self._safe is None:
-            await preparation.warn_if_jobs_are_dropped(self._cluster, self._group)
 
     def _report_error(self, error: LogeionError) -> None:
         if retry_advice(error).retry:

@@ -78,7 +78,7 @@ def simulate(client: logeion.Client) -> None:
                 reason = "database away" if bad else dice.choice(("timeout", "bad request"))
                 events.append((minute * MINUTE + dice.randrange(MINUTE), service, reason))
     events.sort(key=lambda event: event[0] + dice.randrange(LATE // 2))
-    with client.producer(raise_on_failure=True) as producer:
+    with client.producer() as producer:
         for at_ms, service, reason in events:
             producer.send(FAILURES, reason, service, timestamp_ms=at_ms)
 

@@ -86,7 +86,7 @@ def create_topics(client: logeion.Client) -> None:
 def published(client: logeion.Client) -> dict[int, Order]:
     """The orders that earlier runs have published."""
     readable = logeion.Topic("orders", key=str, value=Order, on_decode_error="skip")
-    with client.consume(readable, until="end", isolation_level="read_committed") as events:
+    with client.consume(readable, until="end") as events:
         for partition in client.admin.topic(ORDERS).partitions:
             if events.position(logeion.TopicPartition("orders", partition.index)) > 0:
                 raise SystemExit("the topic orders has lost records, so it cannot say which orders are new")
@@ -112,7 +112,7 @@ def export(client: logeion.Client, orders: list[Order]) -> int:
 
 def read(client: logeion.Client, group: str) -> Iterator[logeion.Record[str, Order]]:
     """What this reader has not seen yet; it counts as seen once the loop comes back for the next."""
-    with client.consume(ORDERS, group=group, until="end", isolation_level="read_committed") as events:
+    with client.consume(ORDERS, group=group, until="end") as events:
         yield from events
 
 

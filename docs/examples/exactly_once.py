@@ -50,8 +50,6 @@ def bill(bootstrap: str, run: str, last: int, die_at: int | None = None) -> None
             group=f"billing-{run}",
             group_instance_id="only",  # the next process takes this member's place without a wait
             enable_auto_commit=False,
-            isolation_level="read_committed",
-            auto_offset_reset="earliest",
         ) as consumer,
     ):
         for batch in consumer.batches(max_records=150):
@@ -96,7 +94,7 @@ def main() -> None:
         for name in (orders.name, invoices.name):
             client.admin.create_topic(name, partitions=1)
             stack.callback(client.admin.delete_topic, name)
-        with client.producer(raise_on_failure=True) as producer:
+        with client.producer() as producer:
             for number in range(1, last + 1):
                 producer.send(orders, Order(number, 1 + number % 5))
 

@@ -63,7 +63,7 @@ def main() -> None:
 
         arguments, users = (bootstrap, votes.name, folder), range(chosen.users)
         dice, last = random.Random(7), [False] * len(users)
-        with client.producer(raise_on_failure=True) as producer:
+        with client.producer() as producer:
             for number, user in enumerate([*users, *dice.choices(users, k=len(users) // 2)]):
                 if number == len(users):  # all have voted once, and now some change their mind
                     producer.flush()

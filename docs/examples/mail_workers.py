@@ -33,7 +33,6 @@ def work(bootstrap: str, name: str) -> None:
     """Takes mails until SIGTERM. To send a mail, this example writes its number and attempt to a topic."""
     with logeion.connect(bootstrap) as client, client.producer(linger_ms=0) as producer:
         queue = client.queue(logeion.Topic(name, value=Mail), group=name)
-        signal.signal(signal.SIGTERM, lambda *_: queue.stop())
         for job in queue:
             with job:
                 if not job.value.address:
@@ -56,21 +55,15 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         bootstrap = chosen.bootstrap or stack.enter_context(logeion.testing.broker()).bootstrap
         client = stack.enter_context(logeion.connect(bootstrap))
-        takes_letters = {"errors.deadletterqueue.group.enable": "true"}
-        for topic, configs in ((name, {}), (f"sent-{name}", {}), (f"dlq.{name}", takes_letters)):
-            client.admin.create_topic(topic, partitions=1, configs=configs)
+        for topic in (name, f"sent-{name}"):
+            client.admin.create_topic(topic, partitions=1)
             stack.callback(client.admin.delete_topic, topic)
-        client.admin.alter_queue(
-            name,
-            set_values={
-                "errors.deadletterqueue.topic.name": f"dlq.{name}",
-                "errors.deadletterqueue.copy.record.enable": "true",
-            },
-        )
+        stack.callback(client.admin.delete_topic, f"dlq.{name}")  # the first worker creates it
+        client.admin.alter_queue(name, set_values={"share.retry.delay.ms": 100})  # by default a retry waits 10 s
 
         mails = logeion.Topic(name, value=Mail)
         deadly = {chosen.mails * kill // (KILLS + 1) for kill in range(1, KILLS + 1)}
-        with client.producer(raise_on_failure=True) as producer:
+        with client.producer() as producer:
             producer.send(mails, Mail(-1, ""))
             for number in range(chosen.mails):
                 producer.send(mails, Mail(number, f"user{number}@example.org", number in deadly))

@@ -90,7 +90,7 @@ class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def waits_for_outage(self) -> bool:
-        """Whether a consumer with ``safe=True`` waits for the end of an outage."""
+        """Whether a group's ``run`` waits for the end of an outage."""
         return bool(self.figures and self.figures.outage_s)
 
 

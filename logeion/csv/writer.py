@@ -11,6 +11,8 @@ from .records import FORMULA
 # Without quotes, the reader would drop the spaces, or might take another separator. DuckDB may take "#" for a comment,
 # and PostgreSQL takes "\." for the end of the data.
 _NEEDS_QUOTES = re.compile(r"\A(?:[\s\ufeff'#]|\\\.\Z|---)|\s\Z|[,;\t|\r\n\0]|  ")
+# A plus before a number, as in a phone number, is no formula. Reading still takes an apostrophe from such a cell.
+_PLUS_NUMBER = re.compile(r"\+[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?\Z")
 
 
 class Number(str):
@@ -44,7 +46,7 @@ class Writer:
         return self._separator.join([self._format_cell(cell, quote_all) for cell in safe]) + "\n"
 
     def _escape_formula(self, cell: str) -> str:
-        if not self._guard or not FORMULA.match(cell):
+        if not self._guard or not FORMULA.match(cell) or _PLUS_NUMBER.match(cell):
             return cell
         self.guarded = self.guarded or cell
         return "'" + cell

@@ -34,15 +34,20 @@ GRACE_S = 1.0
 # An instance without a known pid must last longer, too: its Keeper is slow, or a full disk has refused the note.
 SETTLE_S, SILENT_SETTLE_S = 3.0, 60.0
 LOOP_S = 60.0
+# So many exits within that time are followed by a start at once.
+FREE_RESTARTS = 3
 SAMPLE_S = 0.9 * REPORT_MS / 1000
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of the command. ``hung_s`` None leaves the limit to the program; 0 turns a limit off."""
+    """The options of the command. ``hung_s`` None leaves the limit to the program; 0 turns a limit off.
+
+    Without ``max_restarts`` no crash loop is given up.
+    """
 
     instances: int = 1
     most: int = 1
-    max_restarts: int = 10
+    max_restarts: int | None = None
     hung_s: float | None = None
     memory: int = 0
     stop_s: float = 30.0
@@ -156,7 +161,8 @@ class RunnerMachine:
 
     def _new_restart_tracker(self) -> Restarts:
         most = self._limits.max_restarts
-        return Restarts(Rule(by="the Agent", exits_max=most, period_s=LOOP_S, free=most * 3 // 10))
+        free = FREE_RESTARTS if most is None else most * 3 // 10
+        return Restarts(Rule(by="the Agent", exits_max=most, period_s=LOOP_S, free=free))
 
     # What happens
 

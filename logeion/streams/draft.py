@@ -67,6 +67,8 @@ class Draft:
         self.everywhere: Schemas = everywhere  # with the store of those tables
         self.time: StreamTime = time
         self.outputs: list[Output] = []
+        self.delays_ms: dict[object, int] = {}  # by aggregation, how long after its end a window closes
+        self.missed_by: list[str] = []  # the windows without ``late=`` for which the record at hand is late
         self.late: int = 0
         self.late_by_idle: bool = False
         self.size: int = 0  # of the rows and outputs in memory, at most
@@ -94,6 +96,7 @@ class Draft:
                 rows.changed[key] = before
         outputs, self.late = self._begun
         del self.outputs[outputs:]
+        self.missed_by.clear()
         self.end_output_trace_spans(UNCOMMITTED, outputs)
 
     def put_row(self, rows: Rows, key: bytes, value: bytes | None, due_ms: int | None = None) -> None:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from logeion.client import telemetry
+from logeion.client.address_secrets import remove_address_secrets
 from logeion.client.errors import said
 from logeion.client.letter_headers import ERROR_TEXT_MAX, Death, iter_letter_forms
 from logeion.client.positions import TopicPartition
@@ -20,7 +21,7 @@ from logeion.wire.records import Record as RawRecord
 from .draft import CURRENT, EVERY_PARTITION, UNCOMMITTED, Draft, Output, Task
 from .errors import ProcessingError, StoreError, StreamsError
 from .history import VersionRows, Versions
-from .processor import Processor
+from .processor import Handler, Processor
 from .state.rows import NEVER, Rows
 from .state.store import Row
 from .state.stored_schemas import Schemas
@@ -31,6 +32,7 @@ from .task.checkpoint import CHECKPOINT_KEY, Checkpoint
 from .task.exchange import AHEAD_BYTES, Arrival, Exchange, Receiver
 from .task.inputs import Fetched, Input, input_with_oldest_record
 from .task.keys import EVERY_CALLS, FIRST_CALLS, KeyCheck, Seen
+from .task.late_records import LateLetter, LateRecords
 from .windows import Windows
 
 # An idle task repeats its mark, because retention deletes the earlier ones.
@@ -82,6 +84,7 @@ class Machine:
         """``schemas`` are of the task's store and of the ``everywhere`` store. ``starts`` has each input's offset."""
         self.partition: int = partition
         self.failures: list[Failure] = []  # the uncommitted calls that were skipped or dead-lettered
+        self.late_letters: list[LateLetter] = []  # the uncommitted ones
         self.keys: KeyCheck | None = None  # the tasks of a process share one
         self.doubts_clock: bool = False  # the wall clock has just stepped, so ``idle`` must not follow it yet
         self._processor = processor
@@ -98,6 +101,9 @@ class Machine:
             elif isinstance(state, Windows):
                 self._time.init_emitted_ranges(state.name)
         self._draft = Draft(rows, *schemas, self._time)
+        self._windows = [state for state in processor.states if isinstance(state, Windows)]
+        self._draft.delays_ms = {each: each.closing_delay_ms(checkpoint.shapes[each.name]) for each in self._windows}
+        self._late = LateRecords(processor)
         self._task = Task(partition, self._draft)
         self._inputs = [
             Input(source, TopicPartition(name, partition), starts[name][1], starts[name][0])
@@ -119,7 +125,7 @@ class Machine:
         self._marked_ms = 0
         self._empty: frozenset[int] = frozenset()
         # The result of a window is as old as the window's end, so the time that others are told stays behind.
-        self._delay_ms = max((state.delay_ms for state in processor.states if isinstance(state, Windows)), default=0)
+        self._delay_ms = max(self._draft.delays_ms.values(), default=0)
 
     def set_stop_offsets(self, ends: Mapping[TopicPartition, int]) -> None:
         """Says that this is a run to the end. ``ends`` has the partitions of all tasks that hold any record."""
@@ -182,6 +188,12 @@ class Machine:
         """The timers that are due by the wall clock, but wait for stream time."""
         timers = (state for state in self._by_stream_time if isinstance(state, Timer))
         return [timer for timer in timers if self._draft.rows[timer].next_due_time_and_key()[0] <= wall_ms]
+
+    @property
+    def open_windows(self) -> dict[str, int]:
+        """By each aggregation that has open windows, the stream time at which the first of them closes."""
+        due = {windows.name: self._draft.rows[windows].next_due_time_and_key()[0] for windows in self._windows}
+        return {name: due_ms for name, due_ms in due.items() if due_ms < NEVER}
 
     def process_records_and_timers(self, wall_ms: int, room_bytes: int, enough: Callable[[], bool]) -> bool:
         """Processes records and timers, until it has filled ``room_bytes`` or has had ``enough``: then returns True.
@@ -273,16 +285,30 @@ class Machine:
         if isinstance(record, Exception):
             self._on_unreadable_record(source, record)
         else:
+            handlers = source.source.handlers
+            if draft.raw.headers and source.where.topic in self._late.shared_inputs:
+                handlers = self._late.select_handlers(source.where.topic, draft.raw, handlers)
             try:
                 if 0 < source.calls < EVERY_CALLS or self.keys is None:
-                    for handler in source.source.handlers:
+                    for handler in handlers:
                         handler(record, self._task)
                 else:
-                    self._handle_with_key_sampling(source)
+                    self._handle_with_key_sampling(source, handlers)
             except Exception as error:
                 self._on_processing_failed(source.where, draft.raw, error)
+            if draft.missed_by:
+                self._keep_late_record(source.where)
         if type(source) is Input:  # a repartitioned record was counted when it was sent
             source.processed += 1
+
+    def _keep_late_record(self, where: TopicPartition) -> None:
+        """Adds one letter, however many windows have missed the record at hand."""
+        draft, late = self._draft, self._late
+        death = late.describe_death(draft.missed_by, self._time.now_ms - draft.time_ms, self._partitions)
+        self.late_letters.append(LateLetter(where, draft.raw.offset, len(draft.outputs)))
+        addressed = late.address_to_windows(draft.raw, draft.missed_by)
+        self._add_dead_letter(self._processor.late_letters, where, addressed, death)
+        draft.missed_by.clear()
 
     @contextlib.contextmanager
     def _trace_processing(self, where: TopicPartition, raw: RawRecord) -> Iterator[None]:
@@ -296,11 +322,11 @@ class Machine:
         finally:
             span.end(self._error_type)
 
-    def _handle_with_key_sampling(self, source: Input) -> None:
+    def _handle_with_key_sampling(self, source: Input, handlers: list[Handler[Any, Any]]) -> None:
         source.calls, name = min(source.calls, 0), source.source.topic.name
         encoded = self._draft.raw.key if name == source.where.topic else None
         with self._sample_used_keys(name, source.head.key, encoded or b""):
-            for handler in source.source.handlers:
+            for handler in handlers:
                 handler(source.head, self._task)
 
     @contextlib.contextmanager
@@ -367,7 +393,7 @@ class Machine:
         else:
             what = f"offset {raw.offset}" if raw.offset >= 0 else f"key {raw.key!r}"
             text = f"{where.topic}[{where.partition}] {what}: {type(error).__name__}: {error}"
-        text = text[:ERROR_TEXT_MAX]
+        text = remove_address_secrets(text)[:ERROR_TEXT_MAX]
         if action == "stop":
             raise ProcessingError(*where, raw.offset, text) from error
         if dead_letters:
@@ -448,6 +474,12 @@ class Machine:
         return self._draft.outputs
 
     @property
+    def outputs_without_late_letters(self) -> list[Output]:
+        """What to commit instead of ``uncommitted_outputs`` while the cluster refuses these letters."""
+        letters = {letter.output for letter in self.late_letters}
+        return [output for index, output in enumerate(self._draft.outputs) if index not in letters]
+
+    @property
     def resume_offsets(self) -> dict[str, int]:
         """By input, the offset behind the processed records."""
         return {topic: source.resume_offset for topic, source in self._by_topic.items()}
@@ -478,7 +510,7 @@ class Machine:
         counts.records += sum(self.uncommitted_record_counts.values())
         counts.late += self._draft.late
         counts.failed += len(self.failures)
-        self.failures, self._checkpoint_rows = [], {}
+        self.failures, self.late_letters, self._checkpoint_rows = [], [], {}
         for source in self._by_topic.values():
             source.processed = 0
         self._time.set_back_ms = 0

@@ -11,10 +11,10 @@ from .processor import Processor
 log: logging.Logger = logging.getLogger("logeion.streams")
 
 LATE_WARNING_S = 60.0
-ADVICE = "a longer grace= takes such records in, and late= keeps them"
+ADVICE = "a longer grace= takes such records in"
 IDLE_ADVICE = (
     "idle= had let the time run on while an input was silent, which closed their windows. Give the Processor, and "
-    "one that feeds it, an idle= above your producers' longest pause, or idle=None; late= keeps such records"
+    "one that feeds it, an idle= above your producers' longest pause, or idle=None"
 )
 
 
@@ -28,6 +28,30 @@ def warn_of_overdue_timers(processor: Processor, machines: list[Machine], wall_m
         )
 
 
+def warn_of_open_windows(processor: Processor, machines: list[Machine]) -> None:
+    """Call it after a run to the end, whose outputs lack the records in these windows."""
+    by_task = [machine.open_windows for machine in machines]
+    for name in sorted({name for windows in by_task for name in windows}):
+        log.warning(
+            '%r leaves windows of %r open, so their records are in no result yet: with until="end" only newer records '
+            "move stream time. A later run emits the first of them when that time reaches %s",
+            *(processor, name, _format_time(min(windows[name] for windows in by_task if name in windows))),
+        )
+
+
+def _format_time(time_ms: int) -> str:
+    try:
+        return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
+    except (OverflowError, ValueError):  # a record may have any time
+        return f"{time_ms} ms"
+
+
+def _format_letters_command(processor: Processor) -> str:
+    return f"logeion group letters {processor.name}" + f" --from {processor.dead_letters}" * bool(
+        processor.dead_letters
+    )
+
+
 class Notices:
     """Logs each failed call, each task that holds the time back once, and each cause of late records once a minute."""
 
@@ -35,8 +59,10 @@ class Notices:
         self._laggards: set[str] = set()
         self._next_s: dict[str, float] = {}  # by advice
 
-    def log_commit_warnings(self, processor: Processor, machine: Machine, counts: Counts, now_s: float) -> None:
-        """Call it before ``Machine.on_committed``."""
+    def log_commit_warnings(
+        self, processor: Processor, machine: Machine, counts: Counts, now_s: float, *, has_letters: bool = True
+    ) -> None:
+        """Call it before ``Machine.on_committed``. ``has_letters``: the commit had the letters of late records."""
         for failure in machine.failures:
             log.warning("%r goes on after %s", processor, failure.text)
         while machine.keys is not None and machine.keys.warnings:
@@ -55,10 +81,13 @@ class Notices:
         if late and now_s >= self._next_s.get(advice, now_s):
             self._next_s[advice] = now_s + LATE_WARNING_S
             log.warning(
-                "%r leaves late records out of its windows, %d since its start: task %d is at the stream time %s; %s",
+                "%r leaves late records out of its windows, %d since its start: task %d is at the stream time %s; %s%s",
                 processor,
                 counts.late + late,
                 machine.partition,
-                datetime.fromtimestamp(machine.stream_time_ms / 1000, UTC).isoformat(timespec="milliseconds"),
+                _format_time(machine.stream_time_ms),
                 advice,
+                f". See them with `{_format_letters_command(processor)}`"
+                if has_letters and machine.late_letters
+                else "",
             )

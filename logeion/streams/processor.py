@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import msgspec
 
+from logeion.client.admin.letter_sources import default_dead_letter_topic
 from logeion.client.arguments import with_argument_checks
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
@@ -110,6 +111,7 @@ class Processor:
         self.name: str = name
         self.policy: str = policy
         self.dead_letters: str = dead_letters
+        self.late_letters: str = dead_letters or default_dead_letter_topic(name)
         self.idle_s: float | None = idle
         self.check_keys: bool = check_keys
         self.sources: dict[str, ProcessorInput] = {}  # the topics of which each task reads one partition
@@ -172,10 +174,10 @@ class Processor:
 
         A table that is ``everywhere`` is loaded first, and then follows the topic regardless of time.
 
-        Create the topic with ``cleanup.policy=compact``. Otherwise a table lacks what retention has deleted before it
-        is loaded. A table that is ``everywhere`` is loaded again on each new host, and when its file is lost or too far
-        behind. Any other table is loaded once, and then lives in its changelog. A table that is behind for longer than
-        the topic's ``delete.retention.ms`` may keep deleted keys. The processor warns in each of these cases.
+        Create the topic with ``cleanup.policy=compact``. ``run`` raises StreamsError instead of loading a table from a
+        topic whose retention deletes records. A table that is ``everywhere`` is loaded again on each new host, so each
+        start checks that. Any other table is loaded once, and then lives in its changelog. A table that is behind for
+        longer than the topic's ``delete.retention.ms`` may keep deleted keys, and the processor warns of that.
 
         A task does not wait for records that have not reached the broker. So without ``history``, a stream that arrives
         seconds behind its table sees later values than a replay does, also with ``idle=None``. Timers and out-of-order
@@ -262,8 +264,11 @@ class Processor:
         """Decorates a function that adds a record's value to the total of its key and window, and returns the total.
 
         A total begins as ``start``, and has the type ``value``; default: that of ``start``. A closed window goes
-        ``to`` a topic or a function. Sessions need ``merge``, which adds two totals. ``late`` gets the records whose
-        windows are all closed.
+        ``to`` a topic or a function. Sessions need ``merge``, which adds two totals.
+
+        A record whose windows are all closed is late. It becomes a dead letter, in the topic that ``on_error`` names,
+        or else in ``dlq.<name>``. With ``late``, that topic gets the record instead. A processor that may not write
+        the letters goes on, and logs the offsets of these records.
 
         A topic gets the key and the total, with the timestamp end - 1 and the headers ``logeion.window.start`` and
         ``logeion.window.end``. A total that is a list or a dict needs its type in ``value``.

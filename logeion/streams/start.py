@@ -53,7 +53,11 @@ def run(
     such as StoreError and TransactionError, another start may succeed.
 
     A process commits when its inputs are drained, at least every 100 ms, and before it ends. With ``until="end"``, open
-    windows and timers wait for the next run. Overdue timers fire if they have ``clock="wall"``; others get a warning.
+    windows and timers wait for the next run, and a warning names these windows. Overdue timers fire if they have
+    ``clock="wall"``; others get a warning.
+
+    Unless the program has a handler for SIGTERM, that signal also ends the process. A handler call then gets 20
+    seconds. The code after ``run`` still runs, and the process dies of the signal, after 28 seconds at the latest.
 
     ``state_dir`` defaults to ``./logeion-state``. A lost, corrupt or stale file is rebuilt from the compacted topics
     ``<name>-checkpoints`` and ``<name>-<table>-changelog``, one for each table, timer and window. A restart reads only

@@ -63,6 +63,10 @@ class State(Generic[K, V]):
             self._schema = Schema(build_type_outline(key, codec), build_type_outline(value, codec), avro_key)
         return self._schema
 
+    def fits_shape(self, stored: str) -> bool:
+        """Internal: whether it can go on with rows of this shape."""
+        return stored == self.shape
+
     def parts(self, key: bytes, value: bytes) -> tuple[bytes, list[bytes]]:
         """Internal: the encoded key and values in a row."""
         return key, [value]

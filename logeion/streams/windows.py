@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import abc
 import functools
+import re
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
@@ -21,6 +22,8 @@ K = TypeVar("K")
 A = TypeVar("A")
 START_HEADER, END_HEADER = "logeion.window.start", "logeion.window.end"
 LATE_HEADER = "logeion.late.timestamp"
+DEFAULT_GRACE_MS = 10_000
+_GRACE = re.compile(r"grace=(\d+)")
 
 
 def check_duration(name: str, span_ms: object, least_ms: int = 1) -> None:
@@ -29,6 +32,11 @@ def check_duration(name: str, span_ms: object, least_ms: int = 1) -> None:
         raise ConfigError(
             f"{name}={span_ms!r}: must be whole milliseconds from {least_ms} on, such as 5 * streams.SECOND"
         )
+
+
+def _check_grace(grace_ms: int | None) -> None:
+    if grace_ms is not None:
+        check_duration("grace", grace_ms, 0)
 
 
 def _check_zone_and_whole_days(zone: str | None, *spans_ms: int) -> None:
@@ -43,14 +51,15 @@ class Tumbling(msgspec.Struct, frozen=True):
 
     size: int
     """The length of a window, in milliseconds."""
-    grace: int = 0
-    """How long a window accepts late records after its end, in milliseconds."""
+    grace: int | None = None
+    """How long a window stays open after its end, in milliseconds. With None, a window that has run before keeps its
+    grace, and a new one gets 10 seconds."""
     zone: str | None = None
     """A time zone, such as "Europe/Berlin". Windows of whole days then go from midnight to midnight there."""
 
     def __post_init__(self) -> None:
         check_duration("size", self.size)
-        check_duration("grace", self.grace, 0)
+        _check_grace(self.grace)
         _check_zone_and_whole_days(self.zone, self.size)
 
 
@@ -61,15 +70,16 @@ class Hopping(msgspec.Struct, frozen=True):
     """The length of a window, in milliseconds."""
     every: int
     """The time between the starts of two windows, in milliseconds."""
-    grace: int = 0
-    """How long a window accepts late records after its end, in milliseconds."""
+    grace: int | None = None
+    """How long a window stays open after its end, in milliseconds. With None, a window that has run before keeps its
+    grace, and a new one gets 10 seconds."""
     zone: str | None = None
     """A time zone, such as "Europe/Berlin". Windows of whole days then go from midnight to midnight there."""
 
     def __post_init__(self) -> None:
         check_duration("every", self.every)
         check_duration("size", self.size, self.every)
-        check_duration("grace", self.grace, 0)
+        _check_grace(self.grace)
         _check_zone_and_whole_days(self.zone, self.size, self.every)
 
 
@@ -78,12 +88,13 @@ class Session(msgspec.Struct, frozen=True):
 
     gap: int
     """The longest time between two records of one session, in milliseconds."""
-    grace: int = 0
-    """How long a window accepts late records after its end, in milliseconds."""
+    grace: int | None = None
+    """How long a window stays open after its end, in milliseconds. With None, a window that has run before keeps its
+    grace, and a new one gets 10 seconds."""
 
     def __post_init__(self) -> None:
         check_duration("gap", self.gap)
-        check_duration("grace", self.grace, 0)
+        _check_grace(self.grace)
 
 
 class Window(msgspec.Struct, Generic[K, A], frozen=True):
@@ -110,11 +121,16 @@ class Aggregation(msgspec.Struct, frozen=True):
 
 
 class Windows(State[Any, Any], abc.ABC):
-    """The open windows of one aggregation. A window closes ``delay_ms`` after its end."""
+    """The open windows of one aggregation. The grace is part of the shape, so each task has it from its checkpoint."""
 
-    def __init__(self, name: str, topic: Topic[Any, Any], kind: str, delay_ms: int, aggregation: Aggregation) -> None:
-        super().__init__(name, topic, kind)
-        self.delay_ms: int = delay_ms
+    def __init__(
+        self, name: str, topic: Topic[Any, Any], kind: Tumbling | Hopping | Session, aggregation: Aggregation
+    ) -> None:
+        # Checkpoints keep this text, and those of earlier versions name no zone.
+        text = repr(kind).replace(", zone=None", "").replace("grace=None", f"grace={DEFAULT_GRACE_MS}")
+        super().__init__(name, topic, text)
+        self._names_grace = kind.grace is not None
+        self._gap_ms = kind.gap if isinstance(kind, Session) else 0
         self._aggregation = aggregation
         try:
             self._start = self.encoded_value(aggregation.start)  # each window decodes a copy of its own
@@ -123,6 +139,16 @@ class Windows(State[Any, Any], abc.ABC):
 
     def __repr__(self) -> str:
         return f"window {self.name!r}"
+
+    def fits_shape(self, stored: str) -> bool:
+        """See ``State.fits_shape``. If the program names no grace, the stored one holds."""
+        if self._names_grace:
+            return stored == self.shape
+        return _GRACE.sub("", stored, count=1) == _GRACE.sub("", self.shape, count=1)
+
+    def closing_delay_ms(self, shape: str) -> int:
+        """How long after its end a window closes, in a task that has stored this shape."""
+        return self._gap_ms + int(_GRACE.findall(shape)[0])
 
     def _format_value_error(self, value: object, cause: Exception) -> str:
         advice = "the function must return the total" if value is None else "change start= or value=, such as to 0.0"
@@ -140,6 +166,8 @@ class Windows(State[Any, Any], abc.ABC):
                 raw = draft.raw  # with its own timestamp, retention might delete the copy at once
                 headers = [*raw.headers, (LATE_HEADER, b"%d" % raw.timestamp)]
                 draft.add_output(late.name, raw.value, raw.key, headers, timestamp_ms=draft.wall_ms)
+            else:
+                draft.missed_by.append(self.name)
 
     @abc.abstractmethod
     def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
@@ -166,19 +194,18 @@ class FixedWindows(Windows):
     """Tumbling and hopping windows. A row's key is the window's start in eight bytes, and then the record's key."""
 
     def __init__(self, name: str, topic: Topic[Any, Any], kind: Tumbling | Hopping, aggregation: Aggregation) -> None:
-        # Checkpoints keep this text, and those of earlier versions name no zone.
-        super().__init__(name, topic, repr(kind).replace(", zone=None", ""), kind.grace, aggregation)
+        super().__init__(name, topic, kind, aggregation)
         self._size_ms = kind.size
-        self._open_ms = kind.size + kind.grace
         self._every_ms = kind.every if isinstance(kind, Hopping) else kind.size
 
     def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         time_ms, add = draft.time_ms, self._aggregation.add
         emitted, is_added = draft.time.emitted[self.name], False
+        open_ms = self._size_ms + draft.delays_ms[self]
         age_ms = time_ms % self._every_ms  # how long before the record a window starts
         while age_ms < self._size_ms and age_ms <= time_ms:
             start_ms = time_ms - age_ms
-            if (due_ms := start_ms + self._open_ms) <= draft.time.now_ms:
+            if (due_ms := start_ms + open_ms) <= draft.time.now_ms:
                 break
             if not (emitted.sealed and emitted.may_have_been_emitted(due_ms)):
                 row_key, is_added = start_ms.to_bytes(8) + key, True
@@ -191,7 +218,8 @@ class FixedWindows(Windows):
         """Deletes a window. Returns the call that emits it."""
         start_ms, end_ms = self._window_bounds(int.from_bytes(key[:8], signed=True))
         emit = self._make_emit_call(key[8:], start_ms, end_ms, rows.get(key)[0])
-        draft.time.emitted[self.name].add_window(end_ms + self.delay_ms, end_ms + self.delay_ms)
+        due_ms = end_ms + draft.delays_ms[self]
+        draft.time.emitted[self.name].add_window(due_ms, due_ms)
         draft.put_row(rows, key, None)
         return emit
 
@@ -214,10 +242,8 @@ class DailyWindows(FixedWindows):
 
     def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         day = self._days.day_number_of(draft.time_ms)
-        first, is_added = day - day % self._every, False
-        while (
-            first + self._size > day and (due_ms := self._window_bounds(first)[1] + self.delay_ms) > draft.time.now_ms
-        ):
+        first, is_added, delay_ms = day - day % self._every, False, draft.delays_ms[self]
+        while first + self._size > day and (due_ms := self._window_bounds(first)[1] + delay_ms) > draft.time.now_ms:
             if not draft.time.emitted[self.name].may_have_been_emitted(due_ms):
                 row_key, is_added = first.to_bytes(8, signed=True) + key, True
                 total = self._aggregation.add(self._decode_aggregate(rows.get(row_key)[0]), value)
@@ -238,11 +264,10 @@ class SessionWindows(Windows):
     """Sessions. One row holds all open sessions of a key, and is due when the first closes."""
 
     def __init__(self, name: str, topic: Topic[Any, Any], kind: Session, aggregation: Aggregation) -> None:
-        super().__init__(name, topic, repr(kind), kind.gap + kind.grace, aggregation)
+        super().__init__(name, topic, kind, aggregation)
         if aggregation.merge is None:
             raise ConfigError(f"window {name!r}: a record can join two sessions, so give merge=, which adds two totals")
         self._merge = aggregation.merge
-        self._gap_ms = kind.gap
 
     def _add_to_windows(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         time_ms, sessions = draft.time_ms, self._load_sessions(rows, key)
@@ -252,7 +277,7 @@ class SessionWindows(Windows):
             start_ms, end_ms = min(start_ms, joined[0][0]), max(end_ms, joined[-1][1])
         elif draft.time.emitted[self.name].may_have_been_emitted(time_ms):
             return False
-        if end_ms + self.delay_ms <= draft.time.now_ms:
+        if end_ms + draft.delays_ms[self] <= draft.time.now_ms:
             return False
         total = functools.reduce(
             self._merge, [self._decode_aggregate(kept[2]) for kept in joined] or [self._decode_aggregate(None)]
@@ -279,6 +304,6 @@ class SessionWindows(Windows):
 
     def _store_sessions(self, draft: Draft, rows: Rows, key: bytes, sessions: Sessions) -> None:
         if sessions:
-            draft.put_row(rows, key, msgspec.msgpack.encode(sessions), sessions[0][1] + self.delay_ms)
+            draft.put_row(rows, key, msgspec.msgpack.encode(sessions), sessions[0][1] + draft.delays_ms[self])
         else:
             draft.put_row(rows, key, None)

@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 import uuid
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from functools import partial
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from logeion.client import clock
 from logeion.client.admin.admin import Admin, Configs
@@ -15,7 +16,9 @@ from logeion.client.arguments import with_argument_checks
 from logeion.client.blocking.background import get_background_loop
 from logeion.client.codecs.difference import find_difference
 from logeion.client.consumer.consumer import Consumer
+from logeion.client.consumer.open_transactions import describe_transaction, name_owners
 from logeion.client.consumer.resets import LATEST
+from logeion.client.consumer.scan import Scan
 from logeion.client.forks import register_for_fork
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition
@@ -29,11 +32,14 @@ from logeion.wire.errors import ConfigError, KafkaError, LogeionError, UnknownTo
 # Faults do not apply to the requests of this client.
 CLIENT_ID = "logeion-testing"
 CALL_S = 30.0
+# A read may first wait ``CALL_S`` for a transaction.
+READ_S = 2 * CALL_S
 POLL_S = 0.01
 # How long an exact count must hold: a double often follows its original closely.
 QUIET_S = 0.5
 
 T = TypeVar("T")
+Isolation = Literal["read_committed", "read_uncommitted"]
 
 
 class Read(NamedTuple):
@@ -139,16 +145,22 @@ class Kafka:
 
         return self._run_with_cluster(produce_record)
 
-    def records(self, topic: str | Topic[Any, Any]) -> list[Read]:
-        """All records that the topic has now, also uncommitted ones, sorted by partition and offset.
+    def records(self, topic: str | Topic[Any, Any], *, isolation_level: Isolation = "read_committed") -> list[Read]:
+        """The committed records that the topic has now, sorted by partition and offset.
 
-        Raises UnknownTopicOrPartitionError.
+        Waits for open transactions, and raises DeadlineError if one stays open for 30 seconds. "read_uncommitted" does
+        not wait, and includes open and aborted transactions. Raises UnknownTopicOrPartitionError.
         """
-        return self._run_with_cluster(lambda cluster: _read_records(cluster, topic, Start("start")))
+        return self._run_with_cluster(
+            lambda cluster: _read_records(cluster, topic, Start("start"), isolation_level), READ_S
+        )
 
-    def tail(self, topic: str | Topic[Any, Any], count: int) -> list[Read]:
-        """The last ``count`` records of each partition."""
-        return self._run_with_cluster(lambda cluster: _read_records(cluster, topic, Start("last", count)), 5.0)
+    def tail(
+        self, topic: str | Topic[Any, Any], count: int, *, isolation_level: Isolation = "read_committed"
+    ) -> list[Read]:
+        """The last ``count`` of the ``records`` of each partition."""
+        start = Start("last", count)
+        return self._run_with_cluster(lambda cluster: _read_records(cluster, topic, start, isolation_level), READ_S)
 
     def assert_produced(
         self,
@@ -163,7 +175,8 @@ class Kafka:
         """Waits for at least ``count`` committed records with this value and key (None: any), and returns them.
 
         ``exactly`` also fails if there are more, and ``count=0`` means ``exactly=0``. Within ``timeout_s``, an exact
-        count must hold for half a second, and waits for open transactions to end.
+        count must hold for half a second, and waits for open transactions to end. It fails if one stays open in front
+        of records that may be committed.
 
         With a ``Topic``, value and key are objects of its types; the returned records still hold bytes.
         Raises AssertionError, which shows what was wanted and the topic's records.
@@ -181,14 +194,20 @@ class Kafka:
         async def poll_matching_records(cluster: Cluster, readers: Readers) -> list[Read]:
             """The matching records, as soon as their number decides, or at the timeout."""
             deadline = quiet_at = clock.now() + timeout_s
+            first_ends: dict[TopicPartition, int] | None = None
             while True:
                 began = clock.now()
                 try:
-                    is_open = is_exact and await _has_open_transaction(cluster, typed.name)
-                    seen = await _read_records(cluster, typed.name, Start("start"), "read_committed")
+                    ends, stable = await _fetch_ends(cluster, typed.name)
+                    seen = await _read_records(cluster, typed.name, Start("start"), "read_committed", stable)
                 except UnknownTopicOrPartitionError:
-                    is_open, seen = False, []  # the program under test may be about to create it
+                    ends, stable, seen = {}, {}, []  # the program under test may be about to create it
+                first_ends = ends if first_ends is None else first_ends
+                # A commit returns before its markers are written. Until then, its transaction counts as open.
+                is_open = any(stable[tp] < end for tp, end in ends.items())
                 found = [record for record in seen if await _record_matches(readers, typed, record, wanted)]
+                if is_exact and len(found) == number and began >= deadline:
+                    await _assert_nothing_is_hidden(cluster, stable, first_ends)
                 if len(found) > number or began >= deadline:
                     return found
                 if len(found) == number:
@@ -258,7 +277,9 @@ class Kafka:
         try:
             for name in (self._topics or self._run_with_cluster(list_non_internal_topics, 5.0))[:10]:
                 lines.append(f"{name}:")
-                lines += [f"  {_format_record(record)}" for record in self.tail(name, count)] or ["  (no records)"]
+                read = partial(_read_records, topic=name, start=Start("last", count), isolation="read_uncommitted")
+                stored = self._run_with_cluster(read, 5.0)
+                lines += [f"  {_format_record(record)}" for record in stored] or ["  (no records)"]
         except (LogeionError, OSError, TimeoutError) as error:
             lines.append(f"(the records are not available: {error})")
         return "\n".join(lines)
@@ -281,37 +302,61 @@ class Kafka:
 
 
 async def _read_records(
-    cluster: Cluster, topic: str | Topic[Any, Any], start: Start, isolation: str = "read_uncommitted"
+    cluster: Cluster,
+    topic: str | Topic[Any, Any],
+    start: Start,
+    isolation: str,
+    ends: dict[TopicPartition, int] | None = None,
 ) -> list[Read]:
+    """The records up to ``ends``, or else to the topic's end."""
     topic = topic_name_of(topic)
     await cluster.topic(topic, fresh=True)
     found = []
     async with Consumer(cluster, fetch_max_wait_ms=50, isolation_level=isolation) as consumer:
+        consumer.ends = ends
         await consumer.assign(topic, start, to_end=True)
         async for (_, partition), r in consumer:
             found.append(Read(partition, r.offset, r.key, r.value, r.headers, r.timestamp))
     return sorted(found, key=lambda record: record[:2])
 
 
-async def _has_open_transaction(cluster: Cluster, topic: str) -> bool:
-    """A commit returns before its markers are written. Until then, its transaction counts as open."""
-    partitions = [partition.index for partition in (await cluster.topic(topic, fresh=True)).partitions]
-    async with Consumer(cluster) as every, Consumer(cluster, isolation_level="read_committed") as committed:
-        ends = await every.offsets(topic, partitions, LATEST)
-        stable = await committed.offsets(topic, partitions, LATEST)
-    return any(stable[partition] < ends[partition] for partition in partitions)
+async def _fetch_ends(cluster: Cluster, topic: str) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
+    """The high watermarks, and the last stable offsets."""
+    partitions = [TopicPartition(topic, row.index) for row in (await cluster.topic(topic, fresh=True)).partitions]
+    async with Consumer(cluster, isolation_level="read_committed") as consumer:
+        ends = await consumer.offsets_at(partitions, LATEST, uncommitted=True)
+        return ends, await consumer.offsets_at(partitions, LATEST)
+
+
+async def _assert_nothing_is_hidden(
+    cluster: Cluster, stable: dict[TopicPartition, int], ends: dict[TopicPartition, int]
+) -> None:
+    """Raises AssertionError unless all batches between these offsets belong to transactions that are still open."""
+    for tp, at in stable.items():
+        scan = Scan(cluster, tp, (await cluster.topic(tp.topic)).topic_id, committed=False)
+        async for header, _, _ in scan.iter_batches(at, ends.get(tp, 0)):
+            if header.is_control or not header.is_transactional:
+                raise AssertionError(f"the records cannot be counted: {await _describe_open(cluster, {tp: at})}")
+
+
+async def _describe_open(cluster: Cluster, offsets: dict[TopicPartition, int]) -> str:
+    owners = await name_owners(cluster, offsets)
+    return "; ".join(describe_transaction(tp, at, owners.get(tp, "")) for tp, at in sorted(offsets.items()))
 
 
 async def _format_topic_contents(cluster: Cluster, topic: str) -> str:
     """What a failed assertion says about the topic."""
     try:
-        stored = await _read_records(cluster, topic, Start("start"))
-        committed = await _read_records(cluster, topic, Start("start"), "read_committed")
+        ends, stable = await _fetch_ends(cluster, topic)
+        stored = await _read_records(cluster, topic, Start("start"), "read_uncommitted")
+        committed = await _read_records(cluster, topic, Start("start"), "read_committed", stable)
     except UnknownTopicOrPartitionError:
         return "The topic does not exist."
     places = {record[:2] for record in committed}
     hidden = [record for record in stored if record[:2] not in places]
     more = f"\nAborted, or in or behind an open transaction: {_format_records(hidden)}" if hidden else ""
+    if still := {tp: at for tp, at in stable.items() if at < ends[tp]}:
+        more += f"\n{await _describe_open(cluster, still)}"
     return f"Committed records: {_format_records(committed)}{more}"
 
 

@@ -24,6 +24,7 @@ from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
 from .kafka import CLIENT_ID, Kafka
+from .port_claims import claim_port
 
 log: logging.Logger = logging.getLogger("logeion.testing")
 
@@ -76,10 +77,10 @@ class Running(Kafka, abc.ABC):
 
     def stop(self) -> None:
         """Shuts everything down; kills it if that takes 5 s. Returns when all processes have ended."""
-        self._claims.close()
-        self.close()
-        if self._owner == os.getpid():  # a forked child leaves the broker to its parent
-            self._stop_broker_process()
+        with self._claims:
+            self.close()
+            if self._owner == os.getpid():  # a forked child leaves the broker to its parent
+                self._stop_broker_process()
 
     def _record_and_log_warning(self, warning: str) -> None:
         # Not Python's warnings, which many test suites turn into errors.
@@ -93,19 +94,25 @@ class Running(Kafka, abc.ABC):
     def _listen_on_configured_port(self, setting: str, nodes: int = 1) -> socket.socket | None:
         """A socket at the setting's port, if that is set and each node has a free port from there on.
 
-        A port in use is no error, because all fixtures and all workers of xdist get the same settings.
+        A port that another fixture of this run has is no error, because all fixtures and all workers of xdist get the
+        same settings. Any other port in use raises BrokerError: tests with a fixed address would reach that server.
         """
         try:
             if port := int(self._settings.get(setting, 0)):
-                for each in range(port, port + nodes):
-                    # A node listens only a second from now. Until then, this name keeps other fixtures from its port.
-                    self._claims.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0logeion-testing-{each}")
-                    socket.create_server((HOST, each)).close()
+                with contextlib.ExitStack() as claims:
+                    for each in range(port, port + nodes):
+                        claims.enter_context(claim_port(each))
+                        socket.create_server((HOST, each)).close()
+                    self._claims.push(claims.pop_all())
                 return socket.create_server((HOST, port), backlog=256)
         except (ValueError, OverflowError) as error:
             raise BrokerError(f"{setting}={self._settings[setting]} is not a port (0 to 65535)") from error
+        except BlockingIOError:
+            self._record_and_log_warning(f"{setting}={port} has no effect: another fixture of this run has that port")
         except OSError as error:
-            self._record_and_log_warning(f"{setting}={port} has no effect, and a free port is used: {error.strerror}")
+            raise BrokerError(
+                f"{setting}={port}: {error.strerror}; stop the server that has this port, or leave the setting out"
+            ) from error
         return None
 
     def _choose_port(self, setting: str, nodes: int = 1) -> str:
@@ -178,7 +185,6 @@ class Running(Kafka, abc.ABC):
     def _await_ready(self, seconds: float = READY_S) -> None:
         if not self._launcher.await_ready(seconds):
             raise BrokerError(f"the broker did not become ready; its log:\n{self.log_text()}")
-        self._claims.close()
         self.details = self._launcher.read_node_details()
 
 
@@ -189,12 +195,13 @@ class Broker(Running):
         super().__init__(folder, settings)
         self._proxy: subprocess.Popen[bytes] | None = None
         self._control: Control | None = None
+        self._faults: Faults | None = None
 
     @property
     def faults(self) -> Faults:
         """Sets faults for the broker's clients. Call ``clear`` afterwards if you do not use the ``faults`` fixture."""
-        assert self._control is not None, "the broker is not running"
-        return Faults(self._control)
+        assert self._faults is not None, "the broker is not running"
+        return self._faults
 
     def start(self) -> None:
         """Starts the broker and its proxy. Returns when clients can be served. Raises BrokerError."""
@@ -204,6 +211,7 @@ class Broker(Running):
             self._ignore_setting("listeners.advertise", f"clients are told {self.bootstrap}")
         ours, theirs = socket.socketpair()
         self._control = Control(ours)
+        self._faults = Faults(self._control)
         try:
             self._launch_server_process("--advertise", self.bootstrap, "--admin-port", self._choose_port("http.port"))
             inherited = listener.fileno(), theirs.fileno()
@@ -221,14 +229,15 @@ class Broker(Running):
 
     def stop(self) -> None:
         """Shuts the broker down; kills it if that takes 5 s. Returns when all its processes have ended."""
-        try:
-            super().stop()
-        finally:
-            if self._control is not None:
-                self._control.close()
-                self._control = None
-        if self._owner == os.getpid():
-            wait_or_kill(self._proxy, STOP_S)
+        with self._claims.pop_all():  # the proxy has the port until it ends
+            try:
+                super().stop()
+            finally:
+                if self._control is not None:
+                    self._control.close()
+                    self._control = self._faults = None
+            if self._owner == os.getpid():
+                wait_or_kill(self._proxy, STOP_S)
         self._proxy = None
 
     def actors(self) -> list[dict[str, Any]]:

@@ -102,11 +102,11 @@ def test_group_lag_shows_the_groups_that_the_user_may_describe(guarded, client, 
 def test_a_worker_says_that_it_may_not_start_a_new_queue_at_the_oldest_job(guarded, client, capsys, caplog):
     name = jobs(client, [b"early"])
     client.admin.create_acls([Acl("*", "read", "group", name)])
-    with client.queue(name, group=name) as queue, client.producer() as producer:
+    with client.queue(name, group=name, safe=False) as queue, client.producer() as producer:
         assert until(lambda: producer.send(name, b"late") and queue.poll(0.2), PATIENCE_S).value == b"late"
     assert f"`logeion queue reset {name} --to-earliest`" in caplog.text
     assert run("queue", "reset", name, "--to-earliest", "-y", "-b", guarded.bootstrap, capsys=capsys)[0] == 0
-    assert next_job(client.queue(name, group=name)).value == b"early"
+    assert next_job(client.queue(name, group=name, safe=False)).value == b"early"
 
 
 def test_a_safe_worker_with_few_rights_needs_a_queue_that_is_set_up(guarded, client, capsys):
@@ -114,11 +114,11 @@ def test_a_safe_worker_with_few_rights_needs_a_queue_that_is_set_up(guarded, cli
     rights = [Acl("*", right, "group", name) for right in ("read", "describe_configs")]
     rights.append(Acl("*", "write", "topic", f"dlq.{name}"))
     client.admin.create_acls(rights)
-    with client.queue(name, group=name, safe=True) as queue:
-        with pytest.raises(logeion.ConfigError, match=f"`logeion queue setup {name}`"):
+    with client.queue(name, group=name) as queue:
+        with pytest.raises(logeion.ConfigError, match=f"`logeion queue setup {name}`.*safe=False"):
             next_job(queue)
     client.admin.delete_acls(rights)
     assert run("queue", "setup", name, "-b", guarded.bootstrap, capsys=capsys)[0] == 0
     client.admin.create_acls(rights)
-    job = next_job(client.queue(name, group=name, safe=True))
+    job = next_job(client.queue(name, group=name))
     assert (job.value, job.delivery_count) == (b"job", 1)

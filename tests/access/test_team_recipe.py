@@ -99,24 +99,33 @@ def reject(record):
 
 def test_the_teams_service_keeps_dead_letters_and_redrives_them(shop, command):
     shop.producer().send("shop-sales", b"teapot").result(PATIENCE_S)
-    with shop.consume("shop-sales", group="shop-billing", safe=True, until="end") as sales:
+    with shop.consume("shop-sales", group="shop-billing", until="end") as sales:
         sales.run(reject, concurrency=1)
     assert "no stock" in command("shop", "group letters shop-billing")
     assert "sent 1 record" in command("shop", "group redrive shop-billing -y")
 
 
 @pytest.mark.parametrize(("user", "exists"), [("nobody", False), ("viewer", False), ("viewer", True)])
-def test_a_service_that_may_not_write_its_dead_letters_does_not_start(node, user, exists):
-    group = f"own-{user}-{exists}"
-    if exists:
-        with node.connect("admin") as client:
+def test_a_service_that_may_not_write_its_dead_letters_works_until_it_needs_one(node, user, exists):
+    group, handled = f"own-{user}-{exists}", []
+
+    def reject_last(record):
+        handled.append(record.value)
+        if record.value == group.encode():
+            reject(record)
+
+    with node.connect("admin") as client, client.producer() as producer:
+        if exists:
             client.admin.create_topic(f"dlq.{group}")
+        for value in (b"good", group.encode()):
+            producer.send("own", value, partition=0)
     with (
         node.connect(user) as client,
-        client.consume("own", group=group, safe=True, until="end") as consumer,
-        pytest.raises(logeion.errors.ConfigError, match=f"dlq.{group}.*WRITE permission"),
+        client.consume("own", group=group, until="end") as consumer,
+        pytest.raises(logeion.errors.ConfigError, match=f"WRITE permission on topic 'dlq.{group}'"),
     ):
-        consumer.run(reject, concurrency=1)
+        consumer.run(reject_last, concurrency=1)
+    assert b"good" in handled
 
 
 def test_the_team_imports_consumes_and_redrives_and_sees_only_its_own(shop, command):
@@ -124,7 +133,7 @@ def test_the_team_imports_consumes_and_redrives_and_sees_only_its_own(shop, comm
     for _ in range(2):
         command("shop", "produce shop-jobs lines --transaction")
     assert command("shop", "consume shop-jobs --from start").count("teapot") == 1
-    with shop.queue("shop-jobs", group="shop-workers", safe=True) as queue:
+    with shop.queue("shop-jobs", group="shop-workers") as queue:
         next_job(queue).reject("no stock")
         until(lambda: shop.admin.dead_letters("shop-workers"), PATIENCE_S)
         command("shop", "queue redrive shop-workers -y")
@@ -224,8 +233,8 @@ def consume(client, topic, **options):
         (lambda client: consume(client, "orders"), "READ", "orders"),
         (lambda client: consume(client, "own", group="billing", group_protocol="classic"), "READ", "billing"),
         (lambda client: consume(client, "own", group="billing", group_protocol="consumer"), "READ", "billing"),
-        (lambda client: next_job(client.queue("own", group="mails")), "READ", "mails"),
-        (lambda client: next_job(client.queue("orders", group="own-queue")), "READ", "orders"),
+        (lambda client: next_job(client.queue("own", group="mails", safe=False)), "READ", "mails"),
+        (lambda client: next_job(client.queue("orders", group="own-queue", safe=False)), "READ", "orders"),
         (lambda client: client.admin.commit_group_offsets("own", {ORDERS: 0}), "READ", "orders"),
         (lambda client: client.admin.delete_group_offsets("billing", [ORDERS]), "DELETE", "billing"),
         (lambda client: client.admin.delete_queue("mails", topics=["orders"]), "DELETE", "mails"),

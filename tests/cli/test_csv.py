@@ -50,7 +50,7 @@ def write_rows(count: int) -> None:
 
 
 def keys(shell: Shell) -> list[int]:
-    return sorted(map(int, shell.ok("consume NAME --committed --format", "%k\n").split()))
+    return sorted(map(int, shell.ok("consume NAME --format", "%k\n").split()))
 
 
 def committed(shell: Shell, count: int) -> None:
@@ -287,6 +287,8 @@ def test_a_dry_run_shows_guesses_and_first_records_and_creates_nothing(shell: Sh
     ("value", "options", "line", "said"),
     [
         ({"a": "+49 30", "b": None}, {}, '"\'+49 30";', "--no-formula-guard"),
+        ({"a": "+491701234567", "b": None}, {}, "+491701234567;", ""),
+        ({"a": "+1+A1", "b": None}, {}, '"\'+1+A1";', "--no-formula-guard"),
         ({"a": "+49 30", "b": "@x"}, {"guard": False}, "+49 30;@x", ""),
         ({"a": "x, y", "b": None}, {}, '"x, y";', ""),
         ({"a": "NULL", "b": None}, {"null": "NULL"}, '"NULL";NULL', ""),
@@ -363,7 +365,7 @@ def test_a_second_try_after_a_kill_doubles_nothing_also_from_a_pipe(shell: Shell
     line = ONCE.replace("NAME a.csv", shell.name).split()
     killed = subprocess.run([sys.executable, "-c", KILLED, *when.split(), *line], input=Path("a.csv").read_bytes())
     assert killed.returncode == -signal.SIGKILL
-    assert len(shell.ok("consume NAME").splitlines()) == 500
+    assert len(shell.ok("consume NAME --uncommitted").splitlines()) == 500
     second = shell.run(ONCE)
     assert second.code == 0 and ("already" in second.err) == (when == "commit after")
     committed(shell, 500)

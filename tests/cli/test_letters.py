@@ -69,7 +69,7 @@ def reject_all(client, name, **settings):
     def reject(record):
         raise logeion.RejectError("no stock")
 
-    with client.consume(name, group=name, safe=True, until="end", **settings) as records:
+    with client.consume(name, group=name, until="end", **settings) as records:
         records.run(reject, concurrency=4)
 
 
@@ -158,7 +158,7 @@ def test_a_topic_of_letters_that_is_deleted_under_a_service_is_created_again(cli
     monkeypatch.setattr(dead_letters, "KNOWN_S", 0.0)
     with (
         ThreadPoolExecutor() as pool,
-        client.consume(name, group=name, safe=True, auto_commit_interval_ms=100) as records,
+        client.consume(name, group=name, auto_commit_interval_ms=100) as records,
     ):
         running = pool.submit(records.run, reject, concurrency=1)
         finish(b"first", 1)
@@ -172,18 +172,19 @@ def test_a_topic_of_letters_that_is_deleted_under_a_service_is_created_again(cli
 
 def test_a_compacted_topic_is_refused_for_letters(client, name):
     client.admin.create_topic(f"dlq.{name}", configs={"cleanup.policy": "compact"})
+    send(client, name, b"teapot", b"ada")
     with pytest.raises(logeion.errors.ConfigError, match=r"cleanup\.policy=delete"):
         reject_all(client, name)
 
 
-def test_groups_that_share_a_topic_of_letters_get_only_their_own(client, name, command):
+def test_groups_that_share_a_topic_of_letters_get_only_their_own(client, name, command, bootstrap, capsys):
     numbers = Topic(name, value=int, on_decode_error=f"dead-letter:{name}-dead")
     send(client, name, b"12,00", b"ada")
     for group in (name, f"{name}-other"):
         with client.consume(numbers, group=group, until="end") as records:
             assert not list(records)
     check_retention(client, f"{name}-dead")
-    assert "--from TOPIC" in command("group", "letters", name, succeeds=False)
+    assert "--from TOPIC" in run("group", "letters", name, "-b", bootstrap, capsys=capsys)[2]
     assert "did you mean" in command("group", "letters", f"{name}x", succeeds=False)
     assert command("group", "letters", name, "--from", f"{name}-dead").count("cannot be decoded") == 1
     assert client.admin.redrive(name, source=f"{name}-dead").sent == {name: 1}
@@ -204,14 +205,18 @@ def test_letters_without_a_group_belong_to_the_readers_of_their_topic(client, na
         client.admin.redrive(f"{name}-unknown", source=f"{name}-dead")
 
 
-def test_an_aborted_letter_is_neither_listed_nor_sent(client, name):
+@pytest.mark.second_tier
+def test_an_aborted_letter_is_neither_listed_nor_sent(client, bootstrap, name):
     send(client, name, b"order")
     reject_all(client, name)
     (letter,) = read(client, f"dlq.{name}")
     with client.producer(transactional_id=name) as producer:
         producer.begin_transaction()
         producer.send(f"dlq.{name}", b"aborted", headers=letter.headers).result(PATIENCE_S)
-        assert len(client.admin.dead_letters(name)) == 1
+        with logeion.connect(bootstrap, default_api_timeout_ms=5000) as hasty:  # Kafka delays a first join by 3 s
+            for read_letters in (hasty.admin.dead_letters, hasty.admin.redrive):
+                with pytest.raises(logeion.DeadlineError, match="has an open transaction"):
+                    read_letters(name)
         producer.abort_transaction()
     assert len(client.admin.dead_letters(name)) == 1
     assert client.admin.redrive(name).sent == {name: 1}

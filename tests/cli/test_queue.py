@@ -91,7 +91,7 @@ def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) ->
     until(lambda: wanted in as_json(bootstrap, "queue", "config", name), PATIENCE_S)
     assert logeion(bootstrap, "queue", "config", name, "--unset", "share.nothing").returncode == 2
     assert as_json(bootstrap, "queue", "reset", name, "-t", name, "--to-offset", "1", "--yes")["done"]
-    with client.queue(name, group=name) as queue:
+    with client.queue(name, group=name, safe=False) as queue:
         assert next_job(queue).value == b"b"
     assert "keeps no dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
 

@@ -1,4 +1,4 @@
-"""``safe=True``, ``logeion queue setup`` and ``Queue.run`` against a real broker."""
+"""A worker's setup, ``logeion queue setup`` and ``Queue.run`` against a real broker."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.queue_setup import RETRY_DELAY, TAKES_LETTERS, default_dead_letter_topic
 from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
-from tests.client.queues import LOCK, PATIENCE_S, jobs, next_job, records, wait_until_finished
+from tests.client.queues import LOCK, PATIENCE_S, jobs, lags, next_job, records, wait_until_finished
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
 
@@ -68,7 +68,7 @@ def test_a_safe_queue_skips_aborted_jobs_delays_failed_ones_and_keeps_dead_ones(
     if by_command:
         code, out, _ = run("queue", "setup", name, "-b", bootstrap, capsys=capsys)
         assert code == 0 and f"dlq.{name}" in out and "earliest" in out
-    with client.queue(name, group=name, **({} if by_command else {"safe": True})) as queue:
+    with client.queue(name, group=name, safe=not by_command) as queue:
         next_job(queue).reject()
         job, began = next_job(queue), time.monotonic()
         job.release().result(PATIENCE_S)
@@ -84,7 +84,7 @@ def test_first_workers_set_a_queue_up_together_and_keep_its_own_settings(client:
     client.admin.alter_queue(name, set_values=own)
 
     def work(_: int) -> None:
-        with client.queue(name, group=name, safe=True) as queue:
+        with client.queue(name, group=name) as queue:
             next_job(queue).reject()
 
     with ThreadPoolExecutor(3) as threads:
@@ -107,15 +107,55 @@ def test_each_name_of_a_queue_gets_its_own_valid_topic(client: logeion.Client) -
 def test_a_topic_that_cannot_keep_letters_is_refused(client, configs, repair):
     name = jobs(client, [b"a"])
     client.admin.create_topic(f"dlq.{name}", configs=configs)
-    with client.queue(name, group=name, safe=True) as queue, pytest.raises(logeion.ConfigError, match=repair):
+    with client.queue(name, group=name) as queue, pytest.raises(logeion.ConfigError, match=repair):
         next_job(queue)
 
 
-def test_a_queue_that_drops_jobs_keeps_its_defaults_and_is_warned_of_once(client, caplog):
-    name = jobs(client, [b"a", b"b", b"c"])
-    for settings, warnings in (({"safe": False}, 0), ({}, 1), ({}, 1)):
-        with client.queue(name, group=name, **settings) as queue, next_job(queue):
-            assert caplog.text.count(f"`logeion queue setup {name}`") == warnings
+@pytest.mark.parametrize("blocking", [True, False])
+def test_a_run_to_the_end_leaves_the_retry_of_a_failed_job_and_raises_its_error(client, bootstrap, blocking):
+    name, done = jobs(client, [b"[0]", b"[1]", b"[2]"]), []
+    topic = logeion.Topic(name, value=Divisor)
+
+    def divide(job):
+        done.append(2 // job.value.number)
+
+    async def main():
+        async with logeion.aio.connect(bootstrap) as aio:
+            await aio.queue(topic, group=name, until="end").run(divide)
+
+    with pytest.raises(ZeroDivisionError, match=rf"{name}\[0\] offset 0"):
+        if blocking:
+            with client.queue(topic, group=name, until="end") as queue:
+                queue.run(divide)
+        else:
+            asyncio.run(main())
+    assert done == [2, 1] and lags(client, name) == {1}
+
+
+def test_a_run_to_the_end_raises_for_an_undecodable_job_but_not_for_one_that_is_rejected_or_mended(client):
+    name, done = jobs(client, [b"1", b"2"]), []
+
+    def work(job):
+        if job.value == 1:
+            raise logeion.RejectError("no stock")
+        done.append(1 / (job.delivery_count - 1))
+
+    def run_to_end():  # without the setup, a retry has no delay
+        with client.queue(logeion.Topic(name, value=int), group=name, until="end", safe=False) as queue:
+            queue.run(work)
+
+    run_to_end()
+    assert done == [1]
+    with client.producer() as producer:
+        producer.send(name, b"junk")
+    with pytest.raises(logeion.DecodeError):
+        run_to_end()
+
+
+def test_a_worker_that_is_not_safe_takes_the_queue_as_it_is(client):
+    name = jobs(client, [b"a"])
+    with client.queue(name, group=name, safe=False) as queue:
+        next_job(queue).accept()
     assert own_settings(client, name) == {"share.auto.offset.reset": "earliest"}
     with pytest.raises(logeion.ConfigError, match="True or False"):
         client.queue(name, group=name, safe="no")
@@ -127,7 +167,7 @@ def test_the_dead_letters_of_old_jobs_are_new_records(client: logeion.Client) ->
         for value in (b"junk", b"1"):
             producer.send(name, value, timestamp_ms=10**12)
     topic = logeion.Topic(name, value=int, on_decode_error=f"dead-letter:{unreadable}")
-    with client.queue(topic, group=name, safe=True) as queue:
+    with client.queue(topic, group=name) as queue:
         next_job(queue).reject()
     assert all(records(client, letters, 1)[0].timestamp_ms >= now_ms for letters in (unreadable, f"dlq.{name}"))
 
@@ -146,14 +186,14 @@ def test_run_survives_jobs_that_raise_or_cannot_be_decoded(client, bootstrap, bl
             divide(job)
 
         async with logeion.aio.connect(bootstrap) as aio:
-            queue = aio.queue(topic, group=name, safe=True, max_jobs=3)
+            queue = aio.queue(topic, group=name, max_jobs=3)
             running = asyncio.create_task(queue.run(divide_later))
             await asyncio.to_thread(wait_until_finished, client, name)
             queue.stop()
             await running
 
     if blocking:
-        with ThreadPoolExecutor(1) as threads, client.queue(topic, group=name, safe=True) as queue:
+        with ThreadPoolExecutor(1) as threads, client.queue(topic, group=name) as queue:
             running = threads.submit(queue.run, divide)
             wait_until_finished(client, name)
         running.result()
@@ -209,7 +249,7 @@ def test_bad_jobs_do_not_end_a_supervised_worker(client: logeion.Client, bootstr
 import logeion
 
 with logeion.connect() as client:
-    queue = client.queue(logeion.Topic({name!r}, value=dict), group={name!r}, safe=True)
+    queue = client.queue(logeion.Topic({name!r}, value=dict), group={name!r})
     queue.run(lambda job: print("write to", job.value["to"]))
 """
     with running_job(tmp_path, bootstrap, name, python(program), environment={"PYTHONUNBUFFERED": "1"}) as runner:
@@ -226,7 +266,7 @@ def test_dead_letters_stay_for_90_days_if_the_default_is_known_to_be_less(client
             Admin, "broker_configs", AsyncMock(side_effect=logeion.errors.ClusterAuthorizationFailedError)
         )
     name = jobs(client, [b"a"])
-    with client.queue(name, group=name, safe=True) as queue:
+    with client.queue(name, group=name) as queue:
         next_job(queue)
     settings = {setting.name: setting.value for setting in client.admin.topic_configs(f"dlq.{name}")}
     assert settings["retention.ms"] == str(days * 86_400_000)

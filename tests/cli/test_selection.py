@@ -20,7 +20,9 @@ from hypothesis import strategies as st
 import logeion
 import logeion.aio
 from logeion.admin_api.selection import Selection
+from logeion.cli.kit.common import TIMEOUT
 from logeion.client.consumer.consumer import LATEST
+from logeion.client.consumer.open_transactions import TransactionWatch
 from logeion.wire.records import Record
 from tests.cli import test_usage
 from tests.cli.terminals import Session
@@ -183,16 +185,14 @@ def test_each_tool_returns_what_a_plain_filter_returns(broker, client, run, numb
             wanted, committed = draw_selection(chance), chance.random() < 0.5
             expected = [row for row in rows if passes(row, wanted, committed)]
             matches += len(expected)
-            flags = [f"--{name}={value}" for name, value in wanted.items()] + ["--committed"] * committed
-            out, err = run("consume", topic, "-o", "json", *flags)
+            flags = [f"--{name}={value}" for name, value in wanted.items()] + ["--uncommitted"] * (not committed)
+            out, _ = run("consume", topic, "-o", "json", *flags)
             assert sorted(places(out)) == [row[:2] for row in expected], flags
-            assert ("that was aborted" in err) == any(not row.committed for row in expected), flags
 
             lasts = [row for at in range(3) for row in [row for row in expected if row.partition == at][-4:]]
             newest = sorted(lasts, key=lambda row: (row.timestamp, row.partition, row.offset))[-4:]
-            out, err = run("consume", topic, "-o", "json", "--tail", 4, *flags)
+            out, _ = run("consume", topic, "-o", "json", "--tail", 4, *flags)
             assert places(out) == [row[:2] for row in newest], flags
-            assert ("that was aborted" in err) == any(not row.committed for row in newest), flags
 
             query = {names.get(name, name): value for name, value in wanted.items()}
             query |= {"topic": topic, "committed": committed}
@@ -204,7 +204,7 @@ def test_each_tool_returns_what_a_plain_filter_returns(broker, client, run, numb
                 assert (sorted(shown), page["more"]) == ([row[:2] for row in expected], False), flags
 
             if turn % 3 == 0:
-                run("topic", "copy", topic, f"{topic}-{turn}", *flags, *["--uncommitted"] * (not committed))
+                run("topic", "copy", topic, f"{topic}-{turn}", *flags)
                 copied = [
                     (at, each.timestamp, each.key, each.value, each.headers)
                     for at in range(3)
@@ -243,24 +243,58 @@ def test_the_fast_filter_loses_no_match(some, selection):
 
 
 @pytest.mark.second_tier
-def test_consume_says_when_it_has_printed_records_that_are_not_committed(broker, client, run):
-    client.admin.create_topic("payments")
-    with client.producer(transactional_id="payments") as producer:
-        for value, end in ((b"good", producer.commit_transaction), (b"bad" * 300_000, producer.abort_transaction)):
-            producer.begin_transaction()
-            for _ in range(4):
-                producer.send("payments", value).result(30)
-            end()
-        wait_for_markers(broker, "payments")
-        assert run("consume", "payments", "-n", 4) == ("good\n" * 4, "")
-        # The marker lies behind the end of these reads.
-        for flags in (["-n", 5], ["--to", 6], ["-g", "readers", "--from", "start", "-n", 5]):
-            assert "that was aborted, such as payments[0] at offset 5;" in run("consume", "payments", *flags)[1]
+def test_consume_prints_committed_records_and_does_not_stop_short_of_them(client, run):
+    client.admin.create_topic("payments", configs=KEEP)
+    with client.producer(transactional_id="payer") as producer, client.producer() as plain:
+        plain.send("payments", b"before", timestamp_ms=BASE_MS).result(30)
         producer.begin_transaction()
-        producer.send("payments", b"open").result(30)
-        assert "may still be aborted" in run("consume", "payments", "--tail", 1)[1]
-        assert run("consume", "payments", "--committed") == ("good\n" * 4, "")
+        producer.send("payments", b"open", timestamp_ms=BASE_MS + 1).result(30)
+        plain.send("payments", b"behind", timestamp_ms=BASE_MS + 2).result(30)
+        for flags in (["-n", 1], ["--to", 1], ["--to", f"@{BASE_MS + 1}"]):
+            assert run("consume", "payments", *flags) == ("before\n", "")
+        assert run("consume", "payments", "--uncommitted")[0].split() == ["before", "open", "behind"]
+        late = ["--tail", 1], ["--from", -1], ["--from", 2], ["--from", f"@{BASE_MS + 2}"], ["--since", BASE_MS + 2]
+        for words in (["topic", "copy", "payments", "copied"], *(["consume", "payments", *flags] for flags in late)):
+            said = run(*words, "--timeout", 1, code=TIMEOUT)[1]
+            assert "payments[0] has an open transaction at offset 1 (transactional id 'payer')" in said, words
+            assert ("transaction ls --open" if words[0] == "topic" else "--uncommitted") in said, words
+        out, said = run("consume", "payments", "--until", "now", "--timeout", 1, code=TIMEOUT)
+        assert out == "before\n" and "incomplete" in said and "--uncommitted" in said
         producer.abort_transaction()
+    for flags in late:
+        assert run("consume", "payments", *flags)[0] == "behind\n", flags
+    for flags in ([], ["--committed"], ["-g", "readers", "-n", 2]):
+        assert run("consume", "payments", *flags)[0].split() == ["before", "behind"]
+
+
+@pytest.mark.second_tier
+def test_an_outage_during_the_wait_for_a_transaction_ends_consume(logeion_broker, faults, monkeypatch, capsys):
+    on_reader_at, topic = TransactionWatch.on_reader_at, logeion_broker.topic()
+
+    def begin_outage(watch, *place):
+        on_reader_at(watch, *place)
+        faults.disconnect("Fetch")
+
+    monkeypatch.setattr(TransactionWatch, "on_reader_at", begin_outage)
+    with logeion.connect(logeion_broker.bootstrap) as client, client.producer(transactional_id=topic) as producer:
+        with producer.transaction():
+            producer.send(topic, b"open").result(30)
+            code, _, said = test_usage.run(
+                "consume", topic, "--timeout", "1", "-b", logeion_broker.bootstrap, capsys=capsys
+            )
+    assert code == TIMEOUT and "has not come within 1 s" in said
+
+
+@pytest.mark.second_tier
+def test_a_group_from_the_end_begins_there_but_skips_nothing_after_a_trim(client, run):
+    client.admin.create_topic("trimmed")
+    with client.producer() as producer:
+        producer.send("trimmed", b"old").result(30)
+        assert run("consume", "trimmed", "-g", "late", "--from", "end", "--timeout", 2, code=TIMEOUT)[0] == ""
+        for value in (b"deleted", b"kept"):
+            producer.send("trimmed", value).result(30)
+    client.admin.delete_records("trimmed", 0, 2)
+    assert run("consume", "trimmed", "-g", "late", "--from", "end", "-n", 1, "--timeout", 30)[0] == "kept\n"
 
 
 @pytest.mark.second_tier

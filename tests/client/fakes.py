@@ -130,6 +130,8 @@ class FakeCluster(Cluster):
                 return apis.LeaveGroupResponse()
             case 14:
                 return self._sync(request)
+            case 15:  # a static member asks whether partitions lack an owner
+                return apis.DescribeGroupsResponse(groups=[apis.DescribedGroup(group_id="g", group_state="Empty")])
             case 23:
                 return self._epoch_ends(request)
         raise AssertionError(f"nobody expected request {api_key}")

@@ -70,7 +70,8 @@ def test_producers_consumers_and_admins_also_stand_alone(bootstrap: str, topic: 
             await unentered.send(topic, b"three")
         settings: dict[str, Any] = {"bootstrap_servers": [bootstrap], "auto_offset_reset": "earliest"}
         async with aio.Consumer(topic, group_id=topic, request_timeout_ms=20_000, **settings) as records:
-            seen = [(await anext(aiter(records))).value for _ in range(2)]
+            loop = aiter(records)
+            seen = [(await anext(loop)).value for _ in range(2)]
             await records.commit()
         assert seen == [b"one", b"two"]
         async with aio.Admin(bootstrap_servers=bootstrap) as admin:

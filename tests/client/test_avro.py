@@ -19,6 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import logeion
+from logeion import ConfigError, Topic
 from logeion.client.codecs import SchemaDefinition, create_schema_codec
 from logeion.schemas import find_incompatibilities, parse_schema
 
@@ -256,7 +257,6 @@ STATES = {"type": "enum", "name": "State", "symbols": ["lost", "open"]}
         (Card, ["long", record("other.Card", number="string")], {"number": "1"}, Card("1")),
     ],
 )  # fmt: skip
-@pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 def test_the_types_of_other_writers_are_read(kind: Any, schema: Any, value: object, expected: object) -> None:
     found = read_as(kind, schema, value)
     assert (found, type(found)) == (expected, type(expected))
@@ -367,7 +367,6 @@ def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
 
 
 @pytest.mark.second_tier
-@pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 @pytest.mark.parametrize(("precision", "scale"), [(38, 9), (4, 2), (200, 0)])
 def test_the_client_and_the_commands_read_each_others_single_decimals(precision, scale):
     codec = create_schema_codec(
@@ -391,8 +390,29 @@ def test_a_single_decimal_of_kafka_connect_never_has_a_prefix():
     assert (schema.decode(b"\2\5"), schema.encode("517")) == ("517", b"\2\5")
 
 
-def test_a_single_decimal_keeps_its_bytes_and_warns():
+CENTS = Annotated[Decimal, msgspec.Meta(extra={"precision": 7, "scale": 2})]
+
+
+@pytest.mark.parametrize("kind", [Decimal, Decimal | None, CENTS], ids=str)
+def test_a_single_decimal_is_refused_as_a_value(kind):
+    with pytest.raises(ConfigError, match="put the Decimal into a class"):
+        Topic("prices", value=kind, codec="avro")
+
+
+def test_the_union_that_the_refusal_names_reads_single_decimals_with_and_without_a_prefix():
+    writer = create_schema_codec(CENTS, "avro").source
+    read = Topic("prices", value=Decimal | int, codec="avro").schemas["value"].build_decoder(writer)
+    assert read(b"\2\x0f") == read(b"\x0f") == Decimal("0.15")
+
+
+def test_the_union_that_the_refusal_names_keeps_the_scale_and_fits_the_subject():
+    with pytest.raises(ConfigError, match=r"add `\| int` to its type"):
+        Topic("prices", value=CENTS, codec="avro")
+    before, now = (json.loads(create_schema_codec(kind, "avro").source.text) for kind in (CENTS, CENTS | int))
+    assert now == [before, "long"]
+
+
+def test_a_single_decimal_as_a_key_keeps_its_bytes_and_warns():
     with pytest.warns(UserWarning, match="put the Decimal into a class"):
-        codec = create_schema_codec(Annotated[Decimal, msgspec.Meta(extra={"precision": 7, "scale": 1})], "avro")
-    assert codec.encode(Decimal("1.5")) == b"\2\x0f"
-    assert codec.decode(b"\2\x0f") == Decimal("1.5")
+        topic = Topic("prices", key=CENTS, codec="avro")
+    assert topic.encode(None, Decimal("0.15"))[1] == b"\2\x0f"

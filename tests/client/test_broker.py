@@ -73,7 +73,7 @@ def test_batches_that_are_too_large_for_the_topic_are_sent_in_parts(bootstrap: s
         noise = random.Random(7)
         values = [b"%04d" % number + noise.randbytes(496) for number in range(3000)]
         values[2000] = noise.randbytes(150_000)
-        async with client.producer(compression_type=codec) as producer:
+        async with client.producer(compression_type=codec, raise_on_failure=False) as producer:
             await producer.prepare(topic)
             sent = [producer.send_nowait(topic, value) for value in values]
             await producer.flush()

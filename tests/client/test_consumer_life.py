@@ -604,12 +604,13 @@ def test_until_end_passes_markers_aborted_records_and_empty_partitions(client, g
             for partition in (0, 1):
                 producer.send(name, b"aborted", partition=partition).result()
             raise ZeroDivisionError
-        with producer.transaction():
-            producer.send(name, b"open", partition=1).result()
-            group = {"group": name} if grouped else {}
-            with client.consume(name, until="end", isolation_level=level, **group) as consumer:
-                values = sorted(record.value for record in consumer)
-                assert consumer.at_end and consumer.poll(None) is None
+        producer.begin_transaction()
+        producer.send(name, b"open", partition=1).result()
+        group = {"group": name} if grouped else {}
+        with client.consume(name, until="end", isolation_level=level, **group) as consumer:
+            producer.abort_transaction()
+            values = sorted(record.value for record in consumer)
+            assert consumer.at_end and consumer.poll(None) is None
     assert values == ([b"kept"] if level == "read_committed" else [b"aborted", b"aborted", b"kept", b"open"])
 
 

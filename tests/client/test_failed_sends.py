@@ -9,6 +9,7 @@ import subprocess
 import sys
 import textwrap
 import threading
+import time
 import uuid
 
 import pytest
@@ -63,7 +64,7 @@ def program(source, *arguments):
 def test_an_open_producer_logs_at_a_bounded_rate_and_its_close_logs_the_rest(client, small, caplog, monkeypatch):
     monkeypatch.setattr(failures, "GRACE_S", 0.01)
     monkeypatch.setattr(failures, "INTERVAL_S", 3600)
-    with client.producer() as producer:
+    with client.producer(raise_on_failure=False) as producer:
         producer.send(small, LARGE)
         until(lambda: lines(caplog), 60, "the first line")
         for _ in range(20):
@@ -75,7 +76,7 @@ def test_an_open_producer_logs_at_a_bounded_rate_and_its_close_logs_the_rest(cli
 
 
 def test_only_the_records_that_the_program_has_not_looked_at_are_logged(client, small, caplog, no_timer):
-    with client.producer() as producer:
+    with client.producer(raise_on_failure=False) as producer:
         by_result, by_exception, by_errback, by_callback, _ = (producer.send(small, LARGE) for _ in range(5))
         by_errback.add_errback(lambda error: None)
         by_callback.add_callback(lambda place: None)
@@ -90,7 +91,7 @@ def test_only_the_records_that_the_program_has_not_looked_at_are_logged(client, 
 def test_the_records_of_one_batch_count_one_by_one(client, caplog, no_timer):
     name = f"compacted-{uuid.uuid4().hex[:8]}"
     client.admin.create_topic(name, partitions=1, configs={"cleanup.policy": "compact"})
-    with client.producer(linger_ms=60_000) as producer:
+    with client.producer(linger_ms=60_000, raise_on_failure=False) as producer:
         futures = [producer.send(name, b"without a key") for _ in range(3)]
         producer.flush()
         assert futures[1].exception() is not None
@@ -99,13 +100,13 @@ def test_the_records_of_one_batch_count_one_by_one(client, caplog, no_timer):
 
 
 def test_the_error_of_a_partitioner_is_logged(client, small, caplog):
-    with client.producer(partitioner=broken) as producer:
+    with client.producer(partitioner=broken, raise_on_failure=False) as producer:
         producer.send(small, b"value", b"key")
     assert lines(caplog) == [f"sending 1 record to topic {small!r} failed: ValueError: no partition today"]
 
 
 def test_flush_raises_once_and_the_end_of_with_raises_what_came_later(client, small, caplog, no_timer):
-    with pytest.raises(MessageTooLargeError), client.producer(raise_on_failure=True) as producer:
+    with pytest.raises(MessageTooLargeError), client.producer() as producer:
         assert producer.send(small, LARGE).exception() is not None
         producer.flush()
         producer.send(small, LARGE)
@@ -118,9 +119,36 @@ def test_flush_raises_once_and_the_end_of_with_raises_what_came_later(client, sm
     assert last.done() and lines(caplog) == []
 
 
+def test_the_error_names_the_first_record_that_the_program_has_not_looked_at(client, small):
+    with pytest.raises(MessageTooLargeError) as raised, client.producer() as producer:
+        producer.send(small, LARGE, b"ada").exception()
+        producer.send(small, LARGE, b"bob", timestamp_ms=(now := time.time_ns() // 10**6))
+    assert raised.value.__notes__[1] == (
+        f"the first is the record for {small}[0] with the key b'bob', a value of 5000 bytes, and timestamp {now}"
+    )
+
+
+@pytest.mark.parametrize("call", ["flush", "close"])
+def test_a_clean_up_hides_no_exception_but_a_fallback_gets_its_error(client, small, caplog, no_timer, call):
+    with client.producer() as producer, pytest.raises(MessageTooLargeError):
+        try:
+            raise KeyError
+        except KeyError:
+            producer.send(small, LARGE)
+            getattr(producer, call)()
+    with pytest.raises(KeyError), client.producer() as producer:
+        try:
+            producer.send(small, LARGE)
+            raise KeyError
+        finally:
+            getattr(producer, call)()
+    (line,) = lines(caplog)
+    assert line.startswith(failed(small))
+
+
 def test_a_failure_that_was_logged_is_still_raised(client, small, caplog, monkeypatch):
     monkeypatch.setattr(failures, "GRACE_S", 0.01)
-    producer = client.producer(raise_on_failure=True)
+    producer = client.producer()
     producer.send(small, LARGE)
     until(lambda: lines(caplog), 60, "the line")
     with pytest.raises(MessageTooLargeError):
@@ -129,9 +157,9 @@ def test_a_failure_that_was_logged_is_still_raised(client, small, caplog, monkey
 
 def test_the_end_of_a_client_raises_but_hides_no_error_of_its_block(bootstrap, small, caplog, no_timer):
     with pytest.raises(MessageTooLargeError), logeion.connect(bootstrap) as client:
-        client.producer(raise_on_failure=True).send(small, LARGE)
+        client.producer().send(small, LARGE)
     with pytest.raises(KeyError), logeion.connect(bootstrap) as client:
-        client.producer(raise_on_failure=True).send(small, LARGE)
+        client.producer().send(small, LARGE)
         raise KeyError
     (line,) = lines(caplog)
     assert line.startswith(failed(small))
@@ -140,14 +168,14 @@ def test_the_end_of_a_client_raises_but_hides_no_error_of_its_block(bootstrap, s
 def test_asyncio_logs_and_raises_alike(bootstrap, small, caplog, no_timer):
     async def main():
         async with logeion.aio.connect(bootstrap) as client:
-            async with client.producer() as producer:
+            async with client.producer(raise_on_failure=False) as producer:
                 with pytest.raises(MessageTooLargeError):
                     await producer.send(small, LARGE)
                 producer.send_nowait(small, LARGE)
                 cancelled = asyncio.create_task(producer.send(small, LARGE))
                 await asyncio.sleep(0)
                 cancelled.cancel()
-            strict = client.producer(raise_on_failure=True)
+            strict = client.producer()
             await strict.prepare(small)
             awaited, flushed = await asyncio.gather(strict.send(small, LARGE), strict.flush(), return_exceptions=True)
             assert isinstance(awaited, MessageTooLargeError) and flushed is None
@@ -164,7 +192,7 @@ def test_asyncio_logs_and_raises_alike(bootstrap, small, caplog, no_timer):
 
 def test_the_end_of_an_event_loop_logs(bootstrap, small, caplog, no_timer):
     async def main():
-        producer = logeion.aio.Producer(bootstrap_servers=bootstrap)
+        producer = logeion.aio.Producer(bootstrap_servers=bootstrap, raise_on_failure=False)
         await producer.prepare(small)
         producer.send_nowait(small, LARGE)
         await producer.flush()
@@ -233,10 +261,10 @@ def test_the_interpreters_exit_logs_for_both_clients(bootstrap, small):
         from logeion.client.producer import failures
         failures.GRACE_S = 3600
         bootstrap, topic = sys.argv[1:]
-        logeion.Producer(bootstrap_servers=bootstrap, raise_on_failure=True).send(topic, b"x" * 5000)
+        logeion.Producer(bootstrap_servers=bootstrap).send(topic, b"x" * 5000)
 
         async def main():
-            producer = logeion.aio.Producer(bootstrap_servers=bootstrap)
+            producer = logeion.aio.Producer(bootstrap_servers=bootstrap, raise_on_failure=False)
             await producer.prepare(topic)
             producer.send_nowait(topic, b"x" * 5000), producer.send_nowait(topic, b"x" * 5000)
             await producer.flush()

@@ -75,7 +75,7 @@ def test_stale_metadata_and_no_leader_for_a_while(
     topic = logeion_topic(PARTITIONS)
     with traffic(logeion_broker.bootstrap, topic) as running:
         # A fault has no limit until ``times`` arrives, so the requests wait meanwhile.
-        held = logeion_broker.faults
+        held = Faults(logeion_broker._control)  # a second set, which is cleared alone
         for api in ("Metadata", "Produce", "Fetch"):
             held.delay(api, WITHIN_S)
         nobody = faults.error("Metadata", "LEADER_NOT_AVAILABLE").times(4)
@@ -325,6 +325,7 @@ def test_cancelled_reads_lose_no_record(logeion_broker: Broker, logeion_topic: T
                         cancelled += 1
                         continue
                     seen.append(int(record.value))
+                    records.finish()  # else the next loop would begin at this record
 
     asyncio.run(asyncio.wait_for(work(), WITHIN_S))
     assert seen == list(range(len(seen)))

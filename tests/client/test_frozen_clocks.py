@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from itertools import islice
 from typing import Any
 
 import pytest
@@ -43,7 +44,7 @@ def test_ordinary_code(logeion_broker: Broker, logeion_topic: TopicFactory, free
         producer.send(topic, b"1")
         producer.flush(10)
         with client.consume(topic, group=f"{topic}-g", auto_offset_reset="earliest") as records:
-            assert [next(iter(records)).value for _ in range(2)] == [b"0", b"1"]
+            assert [record.value for record in islice(records, 2)] == [b"0", b"1"]
             assert records.poll(0.05) is None
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 import uuid
@@ -104,7 +105,7 @@ def test_django_queries_under_gevent_beside_a_client_and_after_a_fork(bootstrap,
 
 def test_sigterm_ends_the_children_of_a_handler_at_once_and_the_processor_after_its_commit(bootstrap, tmp_path):
     done = run(PROCESSOR, tmp_path, bootstrap, "forks", "60000")
-    assert (done.returncode, done.stdout) == (0, "1\n"), done.stderr
+    assert (done.returncode, done.stdout) == (-signal.SIGTERM, "1\n"), done.stderr
 
 
 def test_a_call_that_keeps_the_gil_gets_a_warning_and_an_error_that_name_the_setting(tmp_path):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import signal
 from pathlib import Path
 
 import pytest
@@ -23,12 +22,8 @@ def test_every_example_of_the_page_runs(tmp_path_factory: pytest.TempPathFactory
     text = (DOCS / page).read_text(encoding="utf-8")
     programs = re.findall(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
     assert len(programs) >= least
-    ended_by = signal.getsignal(signal.SIGTERM)  # an example sets its own
-    try:
-        with some_broker(tmp_path_factory) as (bootstrap, _):
-            for program in programs:
-                # Apache Kafka has no retry delays. That example runs in tests/cli, with the commands that follow it.
-                if "share.retry.delay.ms" not in program:
-                    exec(compile(program, page, "exec"), {"bootstrap": bootstrap, "__name__": "guide"})
-    finally:
-        signal.signal(signal.SIGTERM, ended_by)
+    with some_broker(tmp_path_factory) as (bootstrap, _):
+        for program in programs:
+            # Apache Kafka has no retry delays. That example runs in tests/cli, with the commands that follow it.
+            if "share.retry.delay.ms" not in program:
+                exec(compile(program, page, "exec"), {"bootstrap": bootstrap, "__name__": "guide"})

@@ -182,7 +182,8 @@ def test_one_large_record_fails_alone_and_says_how_large_it_is(open_to_all: bool
         async with broker.started(linger_ms=1000) as producer:
             await producer.prepare("t")
             told = [producer.send_nowait("t", value) for value in values]
-            await producer.flush()
+            with pytest.raises(MessageTooLargeError):
+                await producer.flush()
             refused = broker.refused
             more = [producer.send_nowait("t", b"y" * 95) for _ in range(1000)]
         assert broker.refused == refused, "batches fit from then on"

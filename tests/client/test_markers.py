@@ -82,9 +82,9 @@ def test_a_group_that_has_read_everything_commits_the_end(logeion_client, topic)
 
 @pytest.mark.second_tier
 def test_the_last_records_are_records(kafka_bootstrap, topic):
-    for flags, shown in (("-1", "x"), ("-3", "xcx"), ("-2 --committed", "bc"), ("-9 --committed", "abc"), ("-0", "")):
-        records, note, _ = run("consume", topic, "-b", kafka_bootstrap, "--from", *flags.split()).partition("note:")
-        assert records.split() == list(shown) and bool(note) == ("x" in shown)
+    cases = ("-1 --uncommitted", "x"), ("-3 --uncommitted", "xcx"), ("-2", "bc"), ("-9 --committed", "abc"), ("-0", "")
+    for flags, shown in cases:
+        assert run("consume", topic, "-b", kafka_bootstrap, "--from", *flags.split()).split() == list(shown)
 
 
 def test_a_group_is_shifted_by_records(kafka_bootstrap, topic):

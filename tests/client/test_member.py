@@ -36,6 +36,7 @@ def gone(cluster: FakeCluster, node: int) -> None:
 
 
 async def next_record(records: Subscriber[Any, Any]) -> Any:
+    records.finish()  # else a new loop would begin at the last record
     return await anext(aiter(records))
 
 

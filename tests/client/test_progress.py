@@ -205,17 +205,18 @@ async def test_waiting_commits_are_merged_and_have_a_deadline():
 
 @pytest.mark.parametrize("ending", [ZeroDivisionError, asyncio.CancelledError])
 @in_loop
-async def test_a_new_loop_goes_on_after_the_last_record_that_was_handed_out(ending):
+async def test_a_new_loop_begins_at_the_first_unfinished_record(ending):
     async with reader(cluster := cluster_of("0 1 2 3 4"), NUMBERS, group_id="g") as numbers:
         with contextlib.suppress(ending):
-            async for _ in numbers:
-                raise ending
+            async for record in numbers:
+                if record.value == 1:
+                    raise ending
         with contextlib.suppress(ending):
             async for batch in numbers.batches(max_records=2):
                 assert values(batch) == [1, 2]
                 raise ending
-        assert (await anext(aiter(numbers))).value == 3
-    assert cluster.committed == {A0: 3}
+        assert (await anext(aiter(numbers))).value == 1
+    assert cluster.committed == {A0: 1}
 
 
 @in_loop

@@ -90,7 +90,7 @@ def test_until_the_end_threads_run_each_job_and_its_retry_and_a_second_run_none(
     def work(job: logeion.Job[bytes, bytes]) -> None:
         job.release() if job.delivery_count == 1 else done.append(int(job.value))
 
-    with client.queue(name, group=name, until="end", max_jobs=4) as queue:
+    with client.queue(name, group=name, until="end", max_jobs=4, safe=False) as queue:
         other = threading.Thread(target=queue.run, args=[work])
         other.start()
         queue.run(work)
@@ -105,7 +105,7 @@ def test_until_the_end_retries_an_older_job_that_fails_after_a_newer_one_came(
 ) -> None:
     monkeypatch.setattr("logeion.client.queues.ending.CHECK_S", 0.0)
     name = jobs(client, [b"old"])
-    with client.queue(name, group=name, until="end", max_jobs=2) as queue, client.producer() as producer:
+    with client.queue(name, group=name, until="end", max_jobs=2, safe=False) as queue, client.producer() as producer:
         with next_job(queue) as old:
             producer.send(name, b"new").result()
             next_job(queue).accept().result()
@@ -123,7 +123,7 @@ def test_until_the_end_stops_if_the_topic_is_deleted(client: logeion.Client) -> 
 
 def test_until_the_end_waits_for_the_jobs_in_and_behind_an_open_transaction(client: logeion.Client) -> None:
     name = jobs(client, [b"a"])
-    with client.queue(name, group=name, safe=True, until="end") as queue, client.producer() as plain:
+    with client.queue(name, group=name, until="end") as queue, client.producer() as plain:
         with client.producer(transactional_id=name) as producer, producer.transaction():
             producer.send(name, b"in").result()
             plain.send(name, b"behind").result()
@@ -149,7 +149,7 @@ def test_until_the_end_leaves_delayed_jobs_and_those_of_other_workers(
     with client.producer(transactional_id=name) as producer, producer.transaction():
         producer.send(name, b"fails")
     with client.queue(name, group=name) as other, next_job(other):
-        with client.queue(name, group=name, safe=True, until="end") as queue:
+        with client.queue(name, group=name, until="end") as queue:
             queue.run(lambda job: (seen.append(job.value), job.release()))
         assert seen == [b"fails"] and "left for the next run: 1" in caplog.text
 

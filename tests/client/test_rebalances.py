@@ -1,4 +1,4 @@
-"""Rebalances with ``safe=True``, against a real broker: alone, with release 0.5.0 and with confluent-kafka."""
+"""Incremental rebalances, against a real broker: alone, with release 0.6.0 and with confluent-kafka."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import logeion
+from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer
 from tests.harness.polling import until
 from tests.harness.served import check_out
 from tests.harness.tools import ROOT, require_commit
 
 pytestmark = pytest.mark.second_tier
-PARTITIONS, WAIT_S, RELEASE = 6, 60, "bfd45211"
+PARTITIONS, WAIT_S, RELEASE = 6, 60, "fb8e8aed"
 
 
 class Group:
@@ -49,7 +50,7 @@ class Group:
 
     def start_safe(self, **settings):
         """Returns the function that stops the member."""
-        settings |= {"safe": True, "auto_offset_reset": "earliest", "heartbeat_interval_ms": 100}
+        settings |= {} if "group_protocol" in settings else {"heartbeat_interval_ms": 100}
         records = self.client.consume(self.name, group=self.name, on_revoked=self.revoked.extend, **settings)
 
         def handle(record):
@@ -162,6 +163,57 @@ def test_a_rolling_deploy_from_the_last_release_repeats_nothing(group, released_
         members.pop(0)()
         group.wait_until_shared(members)
     assert group.count_repeats() == 0
+
+
+def test_a_running_group_moves_to_the_consumer_protocol_and_repeats_nothing(group):
+    # Apache Kafka moves no group whose assignments have user data.
+    settings = {"partition_assignment_strategy": ["range"]} if "KAFKA_BOOTSTRAP" in os.environ else {}
+    members = [group.start_safe(**settings) for _ in range(2)]
+    group.wait_until_shared(members)
+    members.append(group.start_safe(group_protocol="consumer"))
+    group.wait_until_shared(members)
+    members.pop(0)()
+    group.wait_until_shared(members)
+    assert group.count_repeats() == 0
+
+
+def test_members_of_two_topics_have_the_same_partitions_of_both(group):
+    other = f"{group.name}-other"
+    group.client.admin.create_topic(other, partitions=PARTITIONS)
+    members = []
+
+    def read(records):
+        for _ in records:
+            pass
+
+    def settled_shares():
+        shares = [records.assignment for records in members]
+        return all(shares) and len({tp for share in shares for tp in share}) == 2 * PARTITIONS and shares
+
+    for _ in range(4):
+        records = group.client.consume(group.name, other, group=group.name, heartbeat_interval_ms=100)
+        members.append(group.stack.enter_context(records))
+        group.pool.submit(read, records)
+        for share in until(settled_shares, WAIT_S):
+            assert set(Counter(tp.partition for tp in share).values()) == {2}
+
+
+def test_a_listener_of_the_compat_consumer_still_gives_up_all_partitions_at_a_join(group):
+    revoked = []
+
+    class Listener(ConsumerRebalanceListener):
+        def on_partitions_revoked(self, partitions):
+            revoked.extend(partitions)
+
+        def on_partitions_assigned(self, partitions): ...
+
+    consumer = KafkaConsumer(bootstrap_servers=group.bootstrap, group_id=group.name, heartbeat_interval_ms=100)
+    group.stack.callback(consumer.close)
+    consumer.subscribe([group.name], listener=Listener())
+    until(lambda: consumer.poll(100), WAIT_S)
+    group.start_safe()
+    until(lambda: consumer.poll(100) is not None and revoked, WAIT_S)
+    assert len(revoked) == PARTITIONS
 
 
 @pytest.mark.parametrize("assignors", ["range,roundrobin", "cooperative-sticky"])

@@ -391,14 +391,11 @@ def test_a_group_that_retention_has_overtaken_goes_on_at_the_oldest_record_unles
 
 
 @pytest.mark.parametrize("committed", [{}, {A0: 9}])
-def test_a_new_group_and_one_beyond_the_end_go_to_the_end_by_default(committed: dict[TopicPartition, int]) -> None:
+def test_a_new_group_and_one_beyond_the_end_begin_at_the_oldest_record(committed: dict[TopicPartition, int]) -> None:
     async def work() -> None:
         cluster = cluster_of([b"0"], [b"1"])
         cluster.committed, cluster.starts = dict(committed), {A0: 1}
         async with Subscriber(cluster, to_topic_objects(["a"]), group_id="g") as records:
-            taking = asyncio.create_task(take(records, 1))
-            await until(lambda: [position.next_record for position in records.reader.positions] == [2])
-            cluster.write("a", 0, [b"2"])
-            assert await taking == [b"2"]
+            assert await take(records, 1) == [b"1"]
 
     run(work())

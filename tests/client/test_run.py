@@ -186,12 +186,12 @@ def test_a_signal_ends_run_only_after_its_threads_and_their_records_are_committe
 
 
 @pytest.mark.parametrize("error", [KeyError("x"), SystemExit(3), StopIteration()], ids=repr)
-def test_the_error_of_a_thread_ends_run_and_its_record_is_not_committed(client, orders, records, error):
+def test_the_error_of_a_thread_ends_run_and_its_record_is_not_committed(client, orders, error):
     def handle(record):
         if record.value == 50:
             raise error
 
-    with pytest.raises(type(error)) as raised:
+    with client.consume(orders, group=orders.name, safe=False) as records, pytest.raises(type(error)) as raised:
         records.run(handle, concurrency=8)
     assert raised.value is error and client.admin.group_offsets(orders.name)[orders.name, 0] == 25
 
@@ -228,20 +228,6 @@ def test_threads_run_at_once_have_their_own_context_and_may_call_the_consumer(cl
     variable.set("caller")
     records.run(handle, concurrency=16)
     assert seen == ["caller"] * COUNT and committed(client, orders) < COUNT
-
-
-def test_run_ends_with_the_error_of_a_thread_that_cannot_start(records, monkeypatch):
-    start = threading.Thread.start
-
-    def start_two(thread):
-        if thread.name == "logeion-handler-3":
-            raise RuntimeError("can't start new thread")
-        start(thread)
-
-    monkeypatch.setattr(threading.Thread, "start", start_two)
-    with pytest.raises(RuntimeError, match="start new thread"):
-        records.run(id, concurrency=8)
-    assert not handler_threads()
 
 
 def test_the_blocking_run_refuses_a_handler_that_it_would_not_await(client, orders, records):

@@ -1,4 +1,4 @@
-"""``run`` with ``safe=True``: retries, dead letters and outages. The broker is a fake, and so is the clock."""
+"""A group's ``run``: retries, dead letters and outages. The broker is a fake, and so is the clock."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from collections import defaultdict
 import pytest
 
 from logeion.client import clock, telemetry
-from logeion.client.aio import subscriber
+from logeion.client.aio import safety, subscriber
 from logeion.client.consumer import mailboxes
 from logeion.client.consumer.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
 from logeion.client.consumer.mailboxes import WINDOW_RECORDS
 from logeion.client.errors import DeadlineError, RejectError
-from logeion.client.topics import Topic
+from logeion.client.topics import DecodeError, Topic
 from logeion.wire.errors import ConfigError, RebalanceInProgressError
 from tests.client.fakes import HEARTBEAT
 from tests.client.test_run_rules import A, Broker, on_a_fake_clock, pass_time, running, until
@@ -74,7 +74,7 @@ def outage_s():
 async def test_a_failed_record_stays_first_of_its_key_takes_no_place_and_begins_again_after_growing_delays():
     broker, service = Broker(), Service(lambda record: record.offset == 0 and len(service.calls[0]) < 6)
     broker.add("aacb")
-    async with running(broker.consume(safe=True, max_attempts=9), service, 1):
+    async with running(broker.consume(max_attempts=9), service, 1):
         await until(lambda: service.done == [2, 3], 1.0)
         await pass_time(10)
         assert not broker.committed.get(A)
@@ -88,7 +88,7 @@ async def test_a_bad_record_among_others_is_a_letter_after_three_calls_and_is_co
     broker, service = Broker(), Service(lambda record: record.offset == 5)
     before = [dict(metric.read_samples()) for metric in (telemetry.RETRIES, telemetry.DEAD_LETTERS)]
     broker.add(keys(1000, 50))
-    async with running(broker.consume(safe=True), service):
+    async with running(broker.consume(), service):
         await until(lambda: letters.stored)
         assert clock.now() - service.calls[5][0] < 1
         await until(lambda: broker.committed.get(A) == 1000)
@@ -102,7 +102,7 @@ async def test_a_bad_record_among_others_is_a_letter_after_three_calls_and_is_co
 async def test_a_lone_bad_record_is_retried_and_reported_until_a_record_of_another_key_succeeds(letters, caplog):
     broker, service = Broker(), Service(lambda record: record.offset == 0)
     broker.add("aa")
-    async with running(broker.consume(safe=True), service):
+    async with running(broker.consume(), service):
         await pass_time(150)
         assert not letters.stored and outage_s() == pytest.approx(150, abs=3)
         assert caplog.text.count("for the end of an outage") == 3 and "RejectError" in caplog.text
@@ -116,7 +116,7 @@ async def test_a_lone_bad_record_is_retried_and_reported_until_a_record_of_anoth
 async def test_a_rejected_record_is_a_letter_at_once_and_many_of_them_are_no_outage(letters):
     broker, service = Broker(), Service(lambda record: RejectError("no") if record.offset < 50 else record.offset == 50)
     broker.add(keys(150))
-    async with running(broker.consume(safe=True), service, 1):
+    async with running(broker.consume(), service, 1):
         await until(lambda: len(letters.stored) == 51)
     assert {len(service.calls[offset]) for offset in range(50)} == {1}
 
@@ -129,7 +129,7 @@ async def test_an_outage_makes_no_letter_and_few_calls_and_takes_bounded_memory(
     broker, service = Broker(), Service(lambda _: is_down and len(service.done) >= 50)
     broker.add(keys(600, among))
     is_down = True
-    async with running(records := broker.consume(safe=True), service):
+    async with running(records := broker.consume(), service):
         await pass_time(30)
         before = service.count_calls()
         await pass_time(60)
@@ -144,7 +144,7 @@ async def test_an_outage_makes_no_letter_and_few_calls_and_takes_bounded_memory(
 @on_a_fake_clock
 async def test_a_handler_that_skips_half_of_its_records_makes_ten_letters_at_most_in_an_outage(by_key, letters):
     broker, service = Broker(), Service(lambda record: (record.offset if by_key else hash((record.offset,)) >> 9) % 2)
-    async with running(broker.consume(safe=True), service):
+    async with running(broker.consume(), service):
         for _ in range(60):
             broker.add(keys(30))
             await pass_time(1)
@@ -155,7 +155,7 @@ async def test_a_handler_that_skips_half_of_its_records_makes_ten_letters_at_mos
 @on_a_fake_clock
 async def test_all_records_of_one_bad_key_become_letters_while_other_keys_succeed(letters):
     broker, service = Broker(), Service(lambda record: record.key == b"0")
-    async with running(broker.consume(safe=True), service):
+    async with running(broker.consume(), service):
         for number in range(1000):
             broker.add(["0" if number % 25 == 0 and number < 600 else str(number + 1)])
             await pass_time(0.02)
@@ -166,7 +166,7 @@ async def test_all_records_of_one_bad_key_become_letters_while_other_keys_succee
 async def test_records_pass_a_full_window_to_show_that_the_handler_works(letters):
     broker, service = Broker(), Service(lambda record: record.offset == 0)
     broker.add("a" * (WINDOW_RECORDS + 300) + "bcdefgh")
-    async with running(broker.consume(safe=True), service):
+    async with running(broker.consume(), service):
         await until(lambda: letters.stored, 10)
 
 
@@ -178,7 +178,7 @@ async def test_slow_retries_leave_turns_to_other_records(letters):
 
     broker = Broker()
     broker.add(keys(30))
-    async with running(broker.consume(safe=True), handle, 1):
+    async with running(broker.consume(), handle, 1):
         await until(lambda: len(letters.stored) == 2, 90)
 
 
@@ -188,7 +188,7 @@ async def test_a_stop_or_a_rebalance_ends_the_wait_at_once_and_commits_up_to_the
     broker, service, revoked = Broker(), Service(lambda record: record.offset == 2), []
     broker.add("abcdec")
     settings = {"partition_assignment_strategy": ["range"], "on_revoked": revoked.append}
-    async with running(records := broker.consume(safe=True, retry_delays_ms=[60_000], **settings), service) as task:
+    async with running(records := broker.consume(retry_delays_ms=[60_000], **settings), service) as task:
         await until(lambda: len(service.done) == 4)
         if way == "stop":
             records.stop()
@@ -201,8 +201,7 @@ async def test_a_stop_or_a_rebalance_ends_the_wait_at_once_and_commits_up_to_the
 @on_a_fake_clock
 async def test_no_commit_passes_a_record_until_its_letter_is_stored_and_a_stop_does_not_wait(letters, caplog):
     broker, service = Broker(), Service(lambda record: record.offset == 1 and RejectError("no"))
-    async with running(records := broker.consume(safe=True), service) as task:
-        await until(lambda: letters.prepared)
+    async with running(records := broker.consume(), service) as task:
         letters.refusal = DeadlineError("no leader")
         broker.add("abc")
         await pass_time(30)
@@ -225,8 +224,7 @@ async def test_no_commit_passes_a_record_until_its_letter_is_stored_and_a_stop_d
 @on_a_fake_clock
 async def test_undecodable_records_wait_for_their_letters_and_are_logged_briefly(policy, topic, letters, caplog):
     broker, service = Broker(), Service(lambda _: False)
-    async with running(broker.consume(Topic("a", value=int, on_decode_error=policy), safe=True), service) as task:
-        await until(lambda: letters.prepared)
+    async with running(broker.consume(Topic("a", value=int, on_decode_error=policy)), service) as task:
         letters.refusal = DeadlineError("no leader")
         broker.add("a")
         broker.add("b" * 100, value=b"no number")
@@ -240,17 +238,83 @@ async def test_undecodable_records_wait_for_their_letters_and_are_logged_briefly
 
 
 @on_a_fake_clock
-async def test_run_waits_for_the_brokers_but_refuses_to_start_without_a_place_for_letters(letters):
-    broker, service = Broker(), Service(lambda _: False)
+async def test_run_needs_no_place_for_letters_until_the_first_one_which_waits_for_it(letters, caplog):
+    broker, service = Broker(), Service(lambda record: record.offset in (1, 2) and RejectError("no"))
+    letters.refusal = ConfigError("may not write")
     broker.add("a")
-    letters.refusal = DeadlineError("no answer")
-    async with broker.consume(safe=True) as records:
-        task = asyncio.create_task(records.run(service, concurrency=1))
-        await until(lambda: len(letters.prepared) == 3)
-        letters.refusal = ConfigError("may not write")
-        with pytest.raises(ConfigError, match="may not write"):
-            await task
-    assert not service.calls
+    async with running(broker.consume(), service):
+        await until(lambda: broker.committed.get(A) == 1)
+        assert not letters.prepared
+        broker.add("bcd")
+        await pass_time(30)
+        assert service.done == [0, 3] and broker.committed[A] == 1 and "may not write" in caplog.text
+        letters.refusal = None
+        letters.prepared.clear()
+        await until(lambda: broker.committed[A] == 4)
+    assert letters.prepared == ["dlq.g"] and sorted(letters.stored) == [1, 2]
+
+
+@pytest.mark.parametrize("bad", [{0}, {150}, {299}, range(300)])
+@on_a_fake_clock
+async def test_a_run_to_the_end_raises_the_error_of_a_record_that_keeps_failing(bad, letters):
+    error, broker, began = KeyError("no price"), Broker(), clock.now()
+    service = Service(lambda record: record.offset in bad and (error if record.offset == min(bad) else OSError()))
+    broker.add(keys(300))
+    async with broker.consume(until="end", max_attempts=4) as records:
+        with pytest.raises(KeyError) as raised:
+            await records.run(service, concurrency=32)
+    assert raised.value is error and error.__notes__ == [f"in the handler of a[0] offset {min(bad)}"]
+    assert len(service.calls[min(bad)]) == 4 and clock.now() - began < 10
+    assert not letters.stored and broker.committed.get(A, 0) == min(bad)
+
+
+@on_a_fake_clock
+async def test_a_run_to_the_end_retries_and_makes_letters_only_of_rejected_records(letters):
+    broker = Broker()
+    service = Service(lambda record: RejectError("no") if record.offset == 1 else len(service.calls[record.offset]) < 3)
+    broker.add("abc")
+    broker.add("d", value=b"no number")
+    async with broker.consume(Topic("a", value=int), until="end") as records:
+        with pytest.raises(DecodeError):
+            await records.run(service, concurrency=4)
+    assert list(letters.stored) == [1] and broker.committed[A] == 3
+
+
+@on_a_fake_clock
+async def test_a_run_to_the_end_does_not_wait_for_a_place_for_its_letter(letters):
+    broker, letters.refusal = Broker(), ConfigError("may not write")
+    broker.add("ab")
+    async with broker.consume(until="end") as records:
+        with pytest.raises(ConfigError, match=r"(?s)may not write.*a\[0\] offset 1"):
+            await records.run(Service(lambda record: record.offset and RejectError("no")), concurrency=1)
+    assert broker.committed[A] == 1
+
+
+@on_a_fake_clock
+async def test_a_loop_raises_for_an_undecodable_record_also_if_run_has_left_it(letters):
+    broker, letters.refusal = Broker(), DeadlineError("no leader")
+    broker.add("a", value=b"no number")
+    async with running(records := broker.consume(Topic("a", value=int)), Service(lambda _: False)) as task:
+        await until(lambda: letters.prepared)
+        records.stop()
+        await task
+        letters.refusal = None
+        with pytest.raises(DecodeError):
+            await anext(aiter(records))
+    assert not letters.stored
+
+
+@pytest.mark.parametrize("settings", [{"group_id": None}, {"safe": False}, {}])
+@on_a_fake_clock
+async def test_run_ends_at_the_first_error_without_a_group_or_safety_or_a_place_for_letters(settings, monkeypatch):
+    if not settings:
+        monkeypatch.setattr(safety, "default_dead_letter_topic", lambda _: "a")
+    broker, service = Broker(), Service(lambda _: True)
+    broker.add("a")
+    async with broker.consume(**settings) as records:
+        with pytest.raises(OSError):
+            await records.run(service, concurrency=1)
+    assert service.count_calls() == 1
 
 
 @on_a_fake_clock
@@ -262,7 +326,7 @@ async def test_a_retry_gets_the_value_as_it_was_written():
         assert len(seen) > 1
 
     broker.add("a", value=b"[1, 2]")
-    async with running(broker.consume(Topic("a", value=list), safe=True), handle):
+    async with running(broker.consume(Topic("a", value=list)), handle):
         await until(lambda: len(seen) == 2)
     assert seen == [2, 2]
 
@@ -278,7 +342,7 @@ async def test_an_interrupt_a_hang_and_a_handler_that_does_no_work_still_end_run
 
     broker = Broker()
     broker.add("a")
-    async with broker.consume(safe=True, max_poll_interval_ms=5000) as records:
+    async with broker.consume(max_poll_interval_ms=5000) as records:
         for handler, error in [
             (Service(lambda _: Interrupt()), Interrupt),
             (lambda _: pass_time(60), DeadlineError),
@@ -292,13 +356,14 @@ async def test_an_interrupt_a_hang_and_a_handler_that_does_no_work_still_end_run
 @pytest.mark.parametrize(
     ("settings", "text"),
     [
-        ({"max_attempts": 5}, "without safe=True"),
+        ({"max_attempts": 5, "safe": False}, "no effect with safe=False"),
+        ({"max_attempts": 5, "group_id": None}, "group="),
         ({"safe": True, "group_id": None}, "group="),
-        ({"safe": True, "max_attempts": 1}, "RejectError"),
-        ({"safe": True, "retry_delays_ms": []}, "at least one delay"),
-        ({"safe": True, "config": {"retry.delays.ms": "100,0"}}, "above 0"),
-        ({"safe": True, "retry_delays_ms": "soon"}, "retry_delays_ms"),
-        ({"safe": True, "dead_letter_topic": "a"}, "its own dead letters"),
+        ({"max_attempts": 1}, "RejectError"),
+        ({"retry_delays_ms": []}, "at least one delay"),
+        ({"config": {"retry.delays.ms": "100,0"}}, "above 0"),
+        ({"retry_delays_ms": "soon"}, "retry_delays_ms"),
+        ({"dead_letter_topic": "a"}, "its own dead letters"),
         ({"safe": "no"}, "safe"),
     ],
 )

@@ -281,7 +281,7 @@ async def test_a_handlers_error_ends_run_after_the_records_before_it_and_the_nex
     broker, work = Broker(), Work({(0, 0): 1.0, (0, 2): (error := KeyError("x")), (1, 0): OSError("later")})
     broker.add("aabb")
     broker.add("a", B)
-    async with broker.consume(until="end") as records:
+    async with broker.consume(until="end", safe=False) as records:
         with pytest.raises(KeyError, match=r"in the handler of a\[0\] offset 2") as raised:
             await records.run(work, concurrency=10)
         assert raised.value is error and "later" in caplog.text
@@ -294,7 +294,7 @@ async def test_a_handlers_error_ends_run_after_the_records_before_it_and_the_nex
 async def test_a_handler_that_was_cancelled_is_no_success():
     broker = Broker()
     broker.add("ab")
-    async with broker.consume() as records:
+    async with broker.consume(safe=False) as records:
         with pytest.raises(LogeionError, match=r"a\[0\] offset 1 was cancelled"):
             await records.run(Work({(0, 1): asyncio.CancelledError()}), concurrency=10)
     assert broker.committed == {A: 1}
@@ -407,7 +407,7 @@ async def test_the_commit_of_a_batch_from_before_run_finishes_no_record_of_run()
 async def test_a_revocation_fills_the_holes_and_commits_before_on_revoked_so_nothing_is_repeated():
     broker, work, seen = Broker(), Work({(0, 0): 3.0}), []
     broker.add("aaab" + "a" * 5)
-    records = broker.consume(on_revoked=lambda _: seen.append((dict(broker.committed), len(work.running))))
+    records = broker.consume(safe=False, on_revoked=lambda _: seen.append((dict(broker.committed), len(work.running))))
     async with running(records, work):
         await until(lambda: work.ended[0])
         broker.codes[HEARTBEAT] = [RebalanceInProgressError.code]
@@ -618,7 +618,7 @@ async def test_each_handler_has_its_own_span_and_a_copy_of_the_callers_context()
     error = KeyError()
     variable.set("caller")
     with mock.patch.object(telemetry, "tracer", mock.Mock(process=process)), pytest.raises(KeyError):
-        async with broker.consume() as records:
+        async with broker.consume(safe=False) as records:
             await records.run(handle, concurrency=10)
     assert sorted(seen) == ["caller g 0", "caller g 1", "caller g 2"] and variable.get() == "caller"
     assert [spans[n].end.call_args_list for n in range(3)] == [[mock.call()], [mock.call(error)], [mock.call()]]
@@ -748,7 +748,7 @@ async def test_a_plain_function_that_blocks_the_loop_gets_a_warning_and_holds_up
 async def test_the_errors_that_follow_the_first_are_logged_briefly(caplog):
     broker = Broker()
     broker.add("-" * 200)
-    async with broker.consume() as records:
+    async with broker.consume(safe=False) as records:
         with pytest.raises(OSError):
             await records.run(Work({(0, offset): OSError() for offset in range(200)}), concurrency=100)
     assert caplog.text.count("Traceback") == 1 and "98 more errors" in caplog.text

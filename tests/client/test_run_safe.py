@@ -1,4 +1,4 @@
-"""``run`` with ``safe=True``, against a real broker. test_run_retries.py has the finer rules."""
+"""A group's ``run``, against a real broker. test_run_retries.py has the finer rules."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Billing:
             if order.value in self.rejected:
                 raise logeion.RejectError("no such customer")
             if order.value in self.bad:
-                raise ValueError("no price")
+                raise ValueError("no price at https://shop:secret@prices.example/7?key=secret")
             self.billed[order.key].append(order.value)
 
     @property
@@ -68,46 +68,57 @@ class Billing:
         return self.billed == {key: [number for number in numbers if number % KEYS == key] for key in range(KEYS)}
 
 
-def run_in_threads(bootstrap, topic, handler, **settings):
+def run_in_threads(bootstrap, topic, handler, started, **settings):
     with logeion.connect(bootstrap) as client, client.consume(topic, **settings) as records:
+        started.append(records)
         records.run(handler, concurrency=4)
 
 
-def run_in_tasks(bootstrap, topic, handler, **settings):
+def run_in_tasks(bootstrap, topic, handler, started, **settings):
     async def handle(record):
         await asyncio.sleep(0)
         handler(record)
 
     async def main():
         async with logeion.aio.connect(bootstrap) as client, client.consume(topic, **settings) as records:
+            started.append(records)
             await records.run(handle, concurrency=4)
 
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("run", [run_in_threads, run_in_tasks])
-def test_bad_rejected_and_undecodable_records_become_letters_and_all_others_are_handled(bootstrap, client, orders, run):
+def test_bad_rejected_and_undecodable_records_become_letters_and_all_others_are_handled(
+    bootstrap, client, orders, run, caplog
+):
     send(client, orders, range(100))
     with client.producer(raise_on_failure=True) as producer:
         producer.send(orders.name, b"no number", key=b"0", partition=0)
     send(client, orders, range(100, 200))
-    billing = Billing(bad={7}, rejected={30})
-    run(bootstrap, orders, billing, group=orders.name, safe=True, until="end", retry_delays_ms=[50, 500])
+    billing, started = Billing(bad={7}, rejected={30}), []
+    settings = {"group": orders.name, "retry_delays_ms": [50, 500], "auto_commit_interval_ms": 100}
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(run, bootstrap, orders, billing, started, **settings)
+        try:
+            until(lambda: billing.count and sum(client.admin.group_offsets(orders.name).values()) == 201, WAIT_S)
+        finally:
+            started[0].stop()
+        running.result(WAIT_S)
     assert billing.has_billed_in_order([number for number in range(200) if number not in (7, 30)])
     assert billing.calls[30] == 1 and billing.calls[7] >= 3
-    assert sum(client.admin.group_offsets(orders.name).values()) == 201
     letters = {letter.value: letter for letter in read_letters(client, f"dlq.{orders.name}")}
     assert letters.keys() == {b"7", b"30", b"no number"}
     headers = dict(letters[b"7"].headers)
     assert letters[b"7"].key == b"7" and headers["trace"] == b"t"
     assert (headers["logeion.dead-letter.partition"], headers["logeion.dead-letter.offset"]) == (b"1", b"3")
-    assert b"no price" in headers["logeion.dead-letter.error"]
+    assert headers["logeion.dead-letter.error"].endswith(b"no price at https://prices.example/7")
+    assert "prices.example" in caplog.text and ":secret" not in caplog.text and "=secret" not in caplog.text
     assert b"no such customer" in dict(letters[b"30"].headers)["logeion.dead-letter.error"]
 
 
 def test_an_outage_with_a_deploy_in_it_makes_no_letter_and_repeats_no_record(client, orders):
     billing, letters = Billing(), f"{orders.name}-letters"
-    settings = {"group": orders.name, "safe": True, "dead_letter_topic": letters, "heartbeat_interval_ms": 100}
+    settings = {"group": orders.name, "dead_letter_topic": letters, "heartbeat_interval_ms": 100}
     send(client, orders, range(100))
     with ThreadPoolExecutor() as pool, client.consume(orders, retry_delays_ms=[10], **settings) as old:
         running = pool.submit(old.run, billing, concurrency=4)
@@ -127,4 +138,21 @@ def test_an_outage_with_a_deploy_in_it_makes_no_letter_and_repeats_no_record(cli
             new.stop()
             following.result(WAIT_S)
     assert billing.has_billed_in_order(range(200))
-    assert read_letters(client, letters) == []
+    assert letters not in [topic.name for topic in client.admin.topics()]
+
+
+def test_a_group_has_no_letters_before_its_first_and_its_name_need_not_suit_a_topic(client, orders):
+    group = f"{orders.name} für alle"
+
+    def run_to_end(billing):
+        with client.consume(orders, group=group, until="end") as records:
+            records.run(billing, concurrency=4)
+
+    send(client, orders, range(5))
+    run_to_end(Billing())
+    assert client.admin.dead_letters(group) == [] and client.admin.redrive(group).sent == {}
+    with pytest.raises(logeion.ConfigError, match="keeps no dead letters"):
+        client.admin.dead_letters(orders.name)
+    send(client, orders, [5])
+    run_to_end(Billing(rejected={5}))
+    assert [letter.reason for letter in client.admin.dead_letters(group)] == ["no such customer"]

@@ -85,7 +85,6 @@ def rewritten(kind: Any, value: Any, schema: Any) -> bytes:
         (Line | Payment, Line(3), [PAYMENT, record("Line", quantity="int")], {"quantity": 3}),
     ],
 )
-@pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 def test_another_reader_gets_the_value(kind: Any, value: Any, schema: Any, read: Any) -> None:
     assert fastavro.schemaless_reader(io.BytesIO(rewritten(kind, value, schema)), schema) == read
 
@@ -108,7 +107,6 @@ def test_another_reader_gets_the_value(kind: Any, value: Any, schema: Any, read:
         (int | date, 1, {"type": "int", "logicalType": "date"}, "int cannot be written"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 def test_what_the_subject_cannot_hold_is_refused(kind: Any, value: Any, schema: Any, said: str) -> None:
     with pytest.raises(ValueError, match=said):
         rewritten(kind, value, schema)

@@ -235,7 +235,7 @@ def test_a_partition_is_not_taken_from_under_a_record_in_hand(bootstrap: str, or
                     orders,
                     group=orders.name,
                     auto_offset_reset="earliest",
-                    on_assigned=lambda _: joined.set(),
+                    on_assigned=lambda partitions: partitions and joined.set(),
                     **CLASSIC,
                 ) as rival:
                     while len(found) < 1 and (record := rival.poll(20)) is not None:

@@ -23,7 +23,6 @@ from tests.harness.broker import Broker, running_broker
 from tests.harness.cluster import running_cluster
 from tests.harness.command import run_logeion
 from tests.harness.copies import copy, marked_topic
-from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.log.test_copies import at, source
 
@@ -46,7 +45,7 @@ def admin(broker: Broker) -> Iterator[logeion.Admin]:
 
 
 def offsets(bootstrap: str, topic: str, *, committed: bool = True) -> list[int]:
-    done = run_logeion("consume", topic, "-b", bootstrap, "--format", "%o ", *(["--committed"] if committed else []))
+    done = run_logeion("consume", topic, "-b", bootstrap, "--format", "%o ", *([] if committed else ["--uncommitted"]))
     assert not done.returncode, done.stderr
     return list(map(int, done.stdout.split()))
 
@@ -152,7 +151,9 @@ def test_the_next_leader_has_the_copy_and_aborts_what_is_open(tmp_path: Path) ->
         assert copy(cluster.listener(first.leader), topic_id, 0, *batches, source(FAR + 9), trim_to=FAR).matched
         cluster.kill_node(first.leader)
         assert offsets(cluster.bootstrap, "t", committed=False) == [FAR, FAR + 1, FAR + 2, FAR + 9]
-        assert offsets(cluster.bootstrap, "t") == [FAR + 1]
+        with logeion.Consumer("t", bootstrap_servers=cluster.bootstrap, until="end") as records:
+            assert records.poll(60).offset == FAR + 1
+            assert list(records.end_offsets().values()) == [FAR + 2]
         admin.alter_topic("t", unset=[MARK])
-        until(lambda: offsets(cluster.bootstrap, "t") == [FAR + 1, FAR + 9], 60, "the abort")
+        assert offsets(cluster.bootstrap, "t") == [FAR + 1, FAR + 9]  # it waits for the abort
         cluster.wait_healthy()

@@ -101,7 +101,9 @@ def test_a_node_of_one_machine_may_be_opened_on_purpose(tmp_path: Path) -> None:
 def test_a_restart_into_settings_that_would_not_start_is_refused(tmp_path: Path) -> None:
     with served(tmp_path, ["a"]) as cluster:
         cluster.edit(1, "[http]", "[htpt]")
-        command = node_faults.connect_to_launcher(cluster.folder_of(1) / "run")
+        run_dir = cluster.folder_of(1) / "run"
+        until((run_dir / node_faults.SOCKET).exists, 60, "the launcher's socket")  # it opens after the node is ready
+        command = node_faults.connect_to_launcher(run_dir)
         node_faults.send_outage_request(command, node_faults.Stop(restart=True))
         until(lambda: "the restart is refused" in cluster.tail(1) or "an operator restarts" in cluster.tail(1), 60)
         assert "the restart is refused" in cluster.tail(1) and "htpt" in cluster.tail(1)

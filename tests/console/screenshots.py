@@ -81,7 +81,10 @@ def trade(bootstrap: str, done: threading.Event) -> None:
         bank.transaction(),
     ):
         bank.send("payments", b"ada 5")
-        with client.consume("orders", group="shipping") as quick, client.consume("orders", group="billing") as slow:
+        with (
+            client.consume("orders", group="shipping", auto_offset_reset="latest") as quick,
+            client.consume("orders", group="billing", auto_offset_reset="latest") as slow,
+        ):
             while not done.wait(0.2):
                 for number in range(int(90 + 35 * math.sin(time.monotonic() / 2))):
                     order = {"item": number, "amount": number * 1.25, "currency": "EUR"}

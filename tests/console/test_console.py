@@ -265,7 +265,7 @@ def test_a_queue_is_shown_with_its_counts(page: Page, nodes: Cluster) -> None:
 def test_two_clicks_find_the_consumer_that_lags(page: Page, nodes: Cluster) -> None:
     commit(nodes.bootstrap, [("slow", "orders", 7)])
     with logeion.connect(nodes.bootstrap, client_id="sleeper") as client:
-        with client.consume("orders", group="slow", enable_auto_commit=False) as consumer:
+        with client.consume("orders", group="slow", enable_auto_commit=False, auto_offset_reset="latest") as consumer:
             next(iter(consumer))
             page.goto("/")
             click(page, "Groups")

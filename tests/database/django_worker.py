@@ -42,7 +42,7 @@ def as_handler_of_records():
 
 async def work_with_asyncio(bootstrap, topic):
     async with logeion.aio.connect(bootstrap) as client:
-        await client.queue(topic, group=f"{topic}-aio", until="end").run(sync_to_async(work))
+        await client.queue(topic, group=f"{topic}-aio", until="end", safe=False).run(sync_to_async(work))
         async with client.consume(topic, until="end") as records:
             handle = sync_to_async(as_handler_of_records())
             with contextlib.suppress(django.db.Error):
@@ -55,7 +55,7 @@ def main(database, bootstrap):
     django.setup()
     with logeion.connect(bootstrap) as client:
         topic = jobs(client, [b"raised", b"caught", b"healthy"])
-        client.queue(topic, group=topic, until="end").run(work)
+        client.queue(topic, group=topic, until="end", safe=False).run(work)
         with client.consume(topic, until="end") as records:
             handle = as_handler_of_records()
             with contextlib.suppress(django.db.Error):

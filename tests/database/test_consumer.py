@@ -14,6 +14,7 @@ from logeion.client.database import consumer, sql
 from logeion.database import StoredOffsetError, run_consumer, run_relay, save_event
 from tests.database.conftest import note, on_all, on_all_at_release, on_servers
 from tests.database.test_outbox import published, save
+from tests.harness import in_process
 from tests.harness.polling import until
 
 
@@ -283,8 +284,60 @@ def test_relay_and_consumer_go_on_after_their_connections_are_cut(db, background
     relay.stop()
 
 
-def test_settings_that_would_break_the_guarantee_are_refused(db, logeion_client):
-    with pytest.raises(logeion.ConfigError, match="auto_offset_reset"):
-        run_consumer(logeion_client, db, "a", group="g", handler=note, auto_offset_reset="latest")
+@pytest.mark.parametrize(
+    "setting",
+    [
+        {"safe": True},
+        {"max_attempts": 5},
+        {"retry_delays_ms": [10]},
+        {"dead_letter_topic": "dead"},
+        {"enable_auto_commit": True},
+        {"auto_commit_interval_ms": 100},
+        {"auto_offset_reset": "latest"},
+        {"isolation_level": "read_uncommitted"},
+        {"group_id": "another"},
+        {"config": {"auto.commit.interval.ms": "100"}},
+    ],
+    ids=str,
+)
+def test_a_setting_that_would_not_be_obeyed_is_refused(logeion_client, setting):
+    (name,) = setting.get("config", setting)
+    with pytest.raises(logeion.ConfigError, match=f"does not obey {name}="):
+        run_consumer(logeion_client, sqlite3.connect, "a", group="g", handler=note, **setting)
+
+
+def test_settings_that_say_what_it_does_anyway_are_taken_and_a_config_is_obeyed(db, consume, send):
+    def note_and_look(record, connection):
+        committed.append(db.done())
+        note(record, connection)
+
+    committed = []
+    send("1", "2")
+    settings = {"safe": False, "isolation_level": "read_committed", "config": {"max.poll.records": "1"}}
+    consume(note_and_look, until="end", **settings).result(60)
+    assert committed == [[], ["1"]]
+
+
+def test_a_reset_has_no_effect_and_its_warning_has_the_statement_that_replays(
+    db, consume, send, topic, logeion_broker, caplog
+):
+    def warnings_of_a_run():
+        caplog.clear()
+        consume(until="end").result(60)
+        return [message for message in caplog.messages if "has no effect" in message]
+
+    send("1", "2", "3")
+    assert warnings_of_a_run() == []
+    in_process.run("group", "reset", topic, "--to-offset", 1, "--yes", "-b", logeion_broker.bootstrap)
+    (warning,) = warnings_of_a_run()
+    assert (db.done(), warnings_of_a_run()) == (["1", "2", "3"], [])
+    db.ask(warning.partition("run: ")[2])
+    assert (warnings_of_a_run(), db.done()) == ([], ["1", "2", "2", "3", "3"])
+    send("4", "5")
+    db.ask("UPDATE logeion_offsets SET next_offset = 4")  # as after a crash, the group's offset lies behind
+    assert warnings_of_a_run() == []
+
+
+def test_a_consumer_needs_a_topic(db, logeion_client):
     with pytest.raises(logeion.ConfigError, match="at least one topic"):
         run_consumer(logeion_client, db, group="g", handler=note)

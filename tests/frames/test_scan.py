@@ -15,8 +15,8 @@ import pytest
 
 import logeion
 from logeion import Topic
+from logeion.client.consumer import open_transactions
 from logeion.client.consumer import scan as fetching
-from logeion.client.frames import source
 from logeion.schemas import parse_schema
 from logeion.schemas.framing import VALUE_HEADER, encode_schema_prefix
 from logeion.testing.running import Registry
@@ -165,7 +165,7 @@ def test_a_bad_record_is_raised_skipped_or_kept(
 def test_an_older_open_transaction_hides_no_committed_record(
     client: logeion.Client, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(source, "TELL_AFTER_S", 0)
+    monkeypatch.setattr(open_transactions, "TELL_AFTER_S", 0)
     publish(client, name, b"before")
     with client.producer(transactional_id=name) as older, ThreadPoolExecutor(1) as thread:
         older.begin_transaction()

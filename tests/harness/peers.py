@@ -203,6 +203,7 @@ ENVIRONMENTS = {
     "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
     "ddtrace": "ddtrace==4.16.1 opentelemetry-api==1.45.1",
     "datadog-checks": "datadog-checks-base[deps]==38.5.0",
+    "old-asgiref": "asgiref==3.8.1",  # the oldest that Django 5.2 allows
 }
 
 
@@ -225,7 +226,7 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "node": fetch_node,
     "tansu": fetch_tansu,
     "minio": fetch_minio,
-    **{name: partial(fetch_environment, name) for name in ("faststream", "quixstreams", "ddtrace", "datadog-checks")},
+    **{name: partial(fetch_environment, name) for name in ENVIRONMENTS if name != "bytewax"},
 }
 # Fetched only by name: for `make exactly-once`, `make tiering-peer`, `make long-tests` and the trials of queues.
 FRAMEWORKS: dict[str, Callable[[], None]] = {

@@ -122,7 +122,7 @@ def test_the_console_tools_read_describe_reset_and_delete_a_share_group(bootstra
     assert groups("--reset-offsets", "--group", name, "--topic", name, "--to-earliest", "--execute") == [
         [name, name, "0", "0"]
     ]
-    with ours.queue(name, group=name) as queue:
+    with ours.queue(name, group=name, safe=False) as queue:
         next_job(queue).accept().result(PATIENCE_S)
         until(lambda: lags(ours, name) == {2}, PATIENCE_S)
         # Apache Kafka stores a new start offset only with a later write.

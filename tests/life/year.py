@@ -128,8 +128,7 @@ class Shop:
 
     def _read_clicks(self, numbers: list[int]) -> None:
         """A service with the default policy. It leaves a click unread, so that retention overtakes it."""
-        first_day: dict[str, Any] = {} if self._days else {"auto_offset_reset": "earliest"}
-        with self._client.consume(CLICKS, group="service", **first_day) as clicks:
+        with self._client.consume(CLICKS, group="service") as clicks:
             for number in self._unread_clicks + numbers[:-1]:
                 expect("the next click", (record := clicks.poll(timeout=WAIT_S)) and record.value, number)
             clicks.commit()

@@ -33,7 +33,7 @@ def processor(bootstrap: str, orders: Topic[str, str], mails: Topic[str, str]) -
 
 def worker(bootstrap: str, orders: Topic[str, str], mails: Topic[str, str]) -> None:
     with logeion.connect(bootstrap) as client:
-        for job in client.queue(mails, group=mails.name):
+        for job in client.queue(mails, group=mails.name, safe=False):
             try:
                 with job:
                     if job.delivery_count == 1:

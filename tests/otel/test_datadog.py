@@ -121,7 +121,7 @@ def test_ddtrace_continues_a_records_trace_and_sends_the_clients_metrics(node, c
             until(lambda: set(find_spans("process orders")) == set(find_spans("send invoices")) == set(traces), 60)
             until(lambda: b"messaging.client.consumed.messages" in b"".join(agent.bodies["/v1/metrics"]), PATIENCE_S)
             program.terminate()
-            assert program.wait(PATIENCE_S) == 128 + signal.SIGTERM
+            assert program.wait(PATIENCE_S) == -signal.SIGTERM
         finally:
             program.kill()
     processed, sent = find_spans("process orders"), find_spans("send invoices")

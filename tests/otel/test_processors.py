@@ -115,7 +115,9 @@ def test_aborted_work_is_repeated_in_its_trace_and_counts_once(
 def test_a_running_processor_tells_its_lag_and_its_late_and_failed_records(watch: Watch, scene: Scene) -> None:
     counter, go = scene.counter(on_error="skip", idle=None), threading.Event()
     counter.processor.on(counter.source)(lambda record, task: go.wait(WAIT_S))
-    counter.processor.window("w", counter.source, streams.Tumbling(10), start=0, to=counter.sink)(lambda n, _: n + 1)
+    counter.processor.window("w", counter.source, streams.Tumbling(10, grace=0), start=0, to=counter.sink)(
+        lambda n, _: n + 1
+    )
     scene.send(counter.source, "a", timestamp_ms=100)
     scene.send(counter.source, "bc", timestamp_ms=1)
     scene.send(counter.source, "d", "bad", timestamp_ms=100)

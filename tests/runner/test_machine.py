@@ -70,8 +70,19 @@ def test_a_runner_that_may_not_read_orders_starts_and_one_that_loses_the_right_s
     assert host.end(0, 0) == [Clear(0, False)]
 
 
-def test_a_crash_loop_backs_off_lets_the_group_go_on_and_fails_alone() -> None:
-    host, pauses, returns = running(), [], []
+def test_a_crash_loop_is_never_given_up_and_its_pause_grows_until_the_instance_has_run_for_a_minute() -> None:
+    host, pauses = running(), []
+    for seconds in [*200 * [0], 60]:
+        host.step(seconds)
+        host.end(0, 1)
+        pauses.append(round(max(0.0, host.machine.instances[0].due - host.now), 1))
+        host.step(pauses[-1] + 0.001)
+        assert host.states()[0] == "starting"
+    assert pauses == [0, 0, 0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, *191 * [5], 0]
+
+
+def test_a_crash_loop_with_a_limit_backs_off_lets_the_group_go_on_and_fails_alone() -> None:
+    host, pauses, returns = running(max_restarts=10), [], []
     while host.states()[0] != "failed":
         returns.append(host.end(0, -signal.SIGSEGV)[0] == Clear(0, True))
         pauses.append(round(max(0.0, host.machine.instances[0].due - host.now), 1))

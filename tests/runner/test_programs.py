@@ -28,11 +28,11 @@ def consume(group, error=RuntimeError()):
                 raise error
 
 def work():
-    for job in logeion.connect().queue("crashing", group="queue"):
+    for job in logeion.connect().queue("crashing", group="queue", safe=False):
         raise RuntimeError
 
 def run():
-    logeion.connect().queue("crashing", group="run").run(lambda job: sys.exit(1))
+    logeion.connect().queue("crashing", group="run", safe=False).run(lambda job: sys.exit(1))
 
 def process():
     processor = streams.Processor("processor")
@@ -49,9 +49,9 @@ async def serve():
                 await read(client.consume("crashing", group="caught-task", auto_offset_reset="earliest"))
     await asyncio.create_task(catch())
     async with aio.connect() as client:
-        asyncio.create_task(client.queue("crashing", group="run-task").run(lambda job: (yield)))
+        asyncio.create_task(client.queue("crashing", group="run-task", safe=False).run(lambda job: (yield)))
         asyncio.create_task(read(client.consume("crashing", group="task", auto_offset_reset="earliest")))
-        asyncio.create_task(read(client.queue("crashing", group="queue-task")))
+        asyncio.create_task(read(client.queue("crashing", group="queue-task", safe=False)))
         await asyncio.sleep(3600)
 
 def replace():
@@ -158,7 +158,7 @@ def test_each_start_and_a_unit_follow_the_link_to_the_current_release(broker, tm
 HANGING = """
 import sys, logeion
 with logeion.connect() as client:
-    client.queue("hanging", group="hanging", job_timeout_ms=1).run(lambda job: sys.stdin.read())
+    client.queue("hanging", group="hanging", job_timeout_ms=1, safe=False).run(lambda job: sys.stdin.read())
 """
 
 
@@ -209,7 +209,7 @@ def work(job):
     time.sleep(3600 if job.delivery_count == 1 else 0)
     pathlib.Path("done").touch()
 with logeion.connect() as client:
-    client.queue("once", group="once", job_timeout_ms=1).run(work)
+    client.queue("once", group="once", job_timeout_ms=1, safe=False).run(work)
 """
 
 

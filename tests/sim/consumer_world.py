@@ -8,7 +8,11 @@ that goes back, no record of a paused partition, no late read, and no warning.
 In some seeds members lose the network, or the coordinator stands still, for longer than a session. No member may get a
 record once the coordinator has removed it. Only a lost network excuses repeats and refused commits.
 
-The producers are simulated: a dead letter is stored after a delay, and a transaction's offsets are one commit.
+In a third of the seeds the programs send records, which may be slow or refused (outputs.py), and they begin new loops
+after errors and breaks. A record is then finished only once its outputs are stored, or their failures are handled. A
+send that fails or outlasts a wait excuses the repeats of the uncommitted records that it holds up.
+
+The other producers are simulated: a dead letter is stored after a delay, and a transaction's offsets are one commit.
 
     python -m tests.sim.consumer_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
 """
@@ -23,7 +27,7 @@ import logging
 import random
 import re
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock
@@ -33,11 +37,12 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.gateway.groups import membership
 from logeion.actors.settings.sections import GroupsSection
-from logeion.client import answers, clock, positions
+from logeion.client import answers, clock, positions, work
 from logeion.client.aio import subscriber
 from logeion.client.aio.subscriber import Subscriber, to_topic_objects, transaction_source_for
 from logeion.client.consumer import handout, joining
-from logeion.client.errors import ClosedError
+from logeion.client.consumer.member import LAST_COMMIT_S
+from logeion.client.errors import ClosedError, DeadlineError
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire import apis
@@ -49,6 +54,7 @@ from logeion.wire.errors import (
 )
 from tests.client.fakes import FakeCluster
 from tests.harness.skipping_clock import SkippingLoop
+from tests.sim.outputs import SEND_WARNINGS, Outbox, Output, Refused, flush_and_go_on, has_sends
 from tests.sim.world.client_loop import _Future, _Task
 from tests.sim.world.engine import Violated
 
@@ -240,11 +246,14 @@ class Program:
         self.transactional = bool(world.policy) and read != self.one_batch_ahead and self.random.random() < 0.3
         if self.transactional or read == self.one_batch_ahead:
             self.automatic = self.commits_in_callbacks = False
-        safe = {"safe": True} if world.trouble and self.random.random() < 0.7 else {}
+        safe = {} if world.trouble and self.random.random() < 0.7 else {"safe": False}
         if world.trouble and world.policy != "raise" and self.random.random() < 0.4:  # handler_world.py has that
             read, self.transactional = self.in_handlers, False
         self.revocations = 0
         self.paused = False
+        self.outbox = Outbox(world.sends, world.latency_s, self.excuse_repeats) if world.sends else None
+        self.outputs: dict[Output, list[tuple[int, int]]] = {}  # with their inputs, while they may cause repeats
+        self.finished: set[tuple[int, int]] = set()
         self.network = Network(world)
         self.consumer: Subscriber[Any, Any] = Subscriber(
             self.network,
@@ -277,16 +286,35 @@ class Program:
 
     async def run(self, read: Any) -> None:
         with contextlib.suppress(ProgramError, ClosedError):
-            async with self.consumer:
+            async with contextlib.AsyncExitStack() as stack:
+                # Handlers need their producers until the consumer is closed. A loop may close them in either order.
+                parts = [self.outbox, self.consumer] if self.outbox else [self.consumer]
+                is_reversed = self.outbox and read != self.in_handlers and self.world.chance(0.3)
+                for part in reversed(parts) if is_reversed else parts:
+                    await stack.enter_async_context(part)
                 while not self.consumer.closing.begun:
                     try:
                         await read()
+                    except (Refused, DeadlineError):
+                        if not self.outputs:
+                            self.world.violated("a program gets the error of a send that is reported already")
+                        self.excuse_repeats(has_asked=True)
+                        if self.world.chance(0.3) and not self.world.calm:
+                            return
+                    except ProgramError:
+                        if read not in (self.iterate, self.in_batches) or not self.world.chance(0.7):
+                            raise
                     except DecodeError as error:
                         self.world.worked.add((error.where.partition, error.raw.offset))
                         await self.consumer.seek(error.where, error.raw.offset + 1)
+                        # After a seek, a send holds up the partition's earlier records too.
+                        for output, inputs in self.outputs.items():
+                            self.outputs[output] = [(its, at * (its != error.where.partition)) for its, at in inputs]
 
     async def iterate(self) -> None:
         async for record in self.consumer:
+            if self.breaks([record]):
+                break
             await self.work([record])
 
     async def in_handlers(self) -> None:
@@ -295,16 +323,20 @@ class Program:
         async def handle(record: Any) -> None:
             self.check_new([record])
             await self.take_time(0.05)
+            # The failures and stalls of a handler's sends are in handler_world.py.
+            outputs = self.outbox.draw_sends(0.0, 0.0) if self.outbox else []
             if not self.automatic:
                 with contextlib.suppress(*self.world.refusals):
                     await self.consumer.commit()
-            self.world.worked.update(places_of([record]))
+            self.world.add_work(places_of([record]), outputs)
             self.world.finished.update(places_of([record]))
 
         await self.consumer.run(handle, concurrency=1)
 
     async def in_batches(self) -> None:
         async for batch in self.consumer.batches(max_records=3, max_wait=0.5):
+            if self.breaks(batch):
+                break
             await self.work(batch)
 
     async def impatiently(self) -> None:
@@ -334,18 +366,19 @@ class Program:
                 self.check_new(batch)
             if earlier:
                 await self.process()
-                self.world.worked.update(places_of(earlier))
+                self.world.add_work(places_of(earlier), await self.send(places_of(earlier)))
                 # A close by another task waits for earlier commits. The coordinator refuses one after the leave.
                 too_late = [UnknownMemberIdError] if self.consumer.closing.begun and self.network.left else []
                 with contextlib.suppress(
                     IllegalGenerationError, RebalanceInProgressError, *too_late, *self.world.refusals
                 ):
-                    await earlier.commit()
+                    await self.commit(earlier.commit)
                     if self.revocations == then and not self.consumer.closing.begun:
                         self.world.check_committed(places_of(earlier), "their batch's commit")
 
     async def poll(self) -> None:
         """The steps of the blocking ``poll``."""
+        self.consumer._unfinished.on_poll()
         while True:
             if (record := self.consumer.take()) is not None:
                 if self.paused:
@@ -363,8 +396,50 @@ class Program:
     def check_new(self, records: list[Any]) -> None:
         if records:
             self.network.check_session()
+            self.excuse_repeats(has_asked=True)
+        self.world.excuse_repeats()
         if self.world.trouble != "cut" and (again := self.world.finished.intersection(places_of(records))):
             self.world.violated(f"finished records are repeated: {sorted(again)}")
+
+    def breaks(self, records: list[Any]) -> bool:
+        """Whether the loop is left with these records, which the next loop must then get."""
+        if self.world.calm or not self.world.chance(0.05):
+            return False
+        self.check_new(records)
+        return True
+
+    async def send(self, places: list[tuple[int, int]]) -> list[Output]:
+        """The sends for these records. The program may look at them, or flush."""
+        world = self.world
+        if self.outbox is None:
+            return []
+        if self.consumer.closing.begun:  # its sends would count for the other members, which share its process
+            raise ProgramError
+        outputs = self.outbox.draw_sends(*((0.0, 0.0) if world.calm else world.send_troubles))
+        self.outputs |= dict.fromkeys(outputs, places)
+        for output in outputs:
+            if world.chance(0.2):
+                await self.outbox.look_at(output)
+            elif world.chance(0.1):
+                await flush_and_go_on(output.producer, list(self.outputs))
+        return outputs
+
+    def excuse_repeats(self, *, has_asked: bool = False) -> None:
+        """A send holds up its inputs and those behind them. Without automatic commits it holds up all records.
+
+        ``has_asked``: the program has come back from its consumer, which has dealt with the earlier failures.
+        """
+        committed = self.world.log.committed
+        for output, inputs in list(self.outputs.items()):
+            if output.explains_repeats:
+                self.world.finished -= {
+                    (partition, offset)
+                    for partition, offset in self.finished
+                    if offset >= committed.get(TopicPartition("a", partition), 0)
+                    and (not self.automatic or any(its == partition and at <= offset for its, at in inputs))
+                }
+            if has_asked and output.done_at < clock.now() - 0.001:
+                del self.outputs[output]
 
     async def process(self) -> None:
         await self.take_time(0.05)
@@ -377,29 +452,43 @@ class Program:
         if self.transactional:
             return await self.transact(places)
         await self.process()
+        outputs = await self.send(places)
         if not self.consumer.closing.begun:  # a close by another task leaves the current record unfinished
             self.world.finished.update(places)
-        self.world.worked.update(places)
+            self.finished.update(places)
+        self.world.add_work(places, outputs)
         if self.world.policy and not self.consumer.closing.begun and self.random.random() < 0.2:
             with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError, *self.world.refusals):
-                await self.consumer.commit()
+                await self.commit(self.consumer.commit)
                 self.world.check_committed(places, "commit()")
+
+    async def commit(self, commit: Callable[[], Awaitable[None]]) -> None:
+        """A close by another task does not wait long for a commit whose sends stall."""
+        began = clock.now()
+        try:
+            await commit()
+        except UnknownMemberIdError:
+            if self.network.left and any(output.done_at > began + LAST_COMMIT_S for output in self.outputs):
+                raise ProgramError from None
+            raise
 
     async def transact(self, places: list[tuple[int, int]]) -> None:
         """The consumer's steps in ``producer.transaction(consumer)``. The work counts only if that is committed."""
         source, world = transaction_source_for(self.consumer), self.world
         await self.process()
+        outputs = await self.send(places)  # beside the transaction
         if not world.calm and self.random.random() < 0.2:
             return await source.rewind_to_committed()
         try:
+            await source.wait_for_other_sends()
             member, offsets = source.group_identity, source.collect_offsets_to_commit()
-        except IllegalGenerationError:
+        except (IllegalGenerationError, Refused):
             return await source.rewind_to_committed()
         await asyncio.sleep(self.random.uniform(0, world.latency_s))
         commit = commit_message(member.generation, member.member_id, {tp[1]: at.offset for tp, at in offsets.items()})
         if (await world.coordinator.call_coordinator("g", commit)).code:
             return await source.rewind_to_committed()
-        world.worked.update(places)
+        world.add_work(places, outputs)
         world.finished.update(places)
         world.log.committed.update({tp: at.offset for tp, at in offsets.items()})
         world.check_commits()
@@ -425,6 +514,32 @@ class World(logging.Handler):
         self.calm = False
         self.trouble = TROUBLES[seed % len(TROUBLES)] if type(self) is World else None
         self.refusals = (IllegalGenerationError, UnknownMemberIdError) if self.trouble == "cut" else ()
+        self.programs: list[Any] = []
+        self.sends = random.Random(f"sends {seed}") if has_sends(seed) else None
+        # The chances that a send is refused, and that it stalls.
+        self.send_troubles = (self.sends.choice([0, 0.1]), self.sends.choice([0, 0.1])) if self.sends else (0, 0)
+        self._doubtful: list[tuple[list[tuple[int, int]], list[Output]]] = []
+
+    def chance(self, chance: float) -> bool:
+        """Never true in a seed without sends."""
+        return self.sends is not None and self.sends.random() < chance
+
+    def add_work(self, places: list[tuple[int, int]], outputs: list[Output]) -> None:
+        """These records count as ``worked`` once their outputs are safe."""
+        self._doubtful.append((places, outputs))
+        self.settle_work()
+
+    def settle_work(self) -> None:
+        doubtful, self._doubtful = self._doubtful, []
+        for places, outputs in doubtful:
+            if all(output.is_safe for output in outputs):
+                self.worked.update(places)
+            else:
+                self._doubtful.append((places, outputs))
+
+    def excuse_repeats(self) -> None:
+        for program in self.programs:
+            program.excuse_repeats()
 
     def violated(self, what: str) -> None:
         self.violations.append(f"{self.protocol}, at {clock.now():.2f} s: {what}")
@@ -433,10 +548,13 @@ class World(logging.Handler):
         # Only seeds with a trouble have members with safe=True, whose ``run`` logs its dead letters.
         if self.trouble and re.search("is now a dead letter|have become dead letters", record.getMessage()):
             return
+        if self.sends and re.search(SEND_WARNINGS, record.getMessage()):
+            return
         if self.trouble not in WARNINGS or not re.search(WARNINGS[self.trouble], record.getMessage()):
             self.violated(f"a warning: {record.getMessage()}")
 
     def check_commits(self) -> None:
+        self.settle_work()
         for tp, end in self.log.committed.items():
             if skipped := [offset for offset in range(end) if (tp.partition, offset) not in self.worked]:
                 self.violated(f"unfinished records are committed: {skipped} of partition {tp.partition}")
@@ -470,7 +588,8 @@ class World(logging.Handler):
 
     async def run(self) -> None:
         self.coordinator.tick()
-        programs, closers = [Program(self)], []
+        programs, closers = self.programs, []
+        programs.append(Program(self))
         for offset in range(0, RECORDS, 2):
             for partition in range(PARTITIONS):
                 self.log.write("a", partition, [self.value(partition, offset), self.value(partition, offset + 1)])
@@ -491,6 +610,7 @@ class World(logging.Handler):
         until = clock.now() + 120
         while len(self.worked) < PARTITIONS * RECORDS and not self.violations:
             await asyncio.sleep(1.0)
+            self.settle_work()
             if clock.now() > until:
                 self.violated(f"only {len(self.worked)} records are finished")
         for program in programs:
@@ -498,6 +618,7 @@ class World(logging.Handler):
         for task in [*closers, *(program.task for program in programs)]:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
+        self.excuse_repeats()
         self.check_committed(self.finished, "the last close")
 
 
@@ -513,6 +634,7 @@ def run_seed(seed: int, kind: type[World] = World) -> None:
         mock.patch.object(handout, "RUN", 1 + seed % 3),
         mock.patch.object(joining, "uuid", ids),
         mock.patch.object(subscriber, "LetterWriter", DeadLetters),
+        mock.patch.dict(work.loops, clear=True),
         mock.patch.object(logger, "handlers", [world]),
         contextlib.ExitStack() as stack,
     ):

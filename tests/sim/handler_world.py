@@ -2,10 +2,11 @@
 
 Members join, stop, close and pause. Records have hot keys, null keys, gaps in their offsets and bad values. In most
 seeds handlers also fail, hang or take long, members are cancelled or lose sessions, and retention deletes records.
+In a third of the seeds handlers send records (outputs.py). These are part of their work, and may be slow or refused.
 
 The judge allows no commit past an unfinished record, no record before the previous one of its key has finished, and no
 overlap of one key's handlers unless one of two members has lost its session. Without faults nothing may be repeated.
-retry_world.py has the consumers with ``safe=True``.
+These consumers have ``safe=False``; retry_world.py has the default.
 
     python -m tests.sim.handler_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
 """
@@ -31,6 +32,7 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record, build_batch
 from tests.sim import consumer_world
 from tests.sim.consumer_world import PARTITIONS, PROTOCOLS, SLOW_S, Network, ProgramError, World
+from tests.sim.outputs import Outbox, Output, Refused, flush_and_go_on
 
 ROUNDS, BATCH = 6, 5
 KEYS = [b"hot", b"hot", b"hot", b"b", b"c", None]
@@ -46,6 +48,8 @@ WARNINGS = {
     "cancel": "does not raise this error",
     "outage": f"holds up its partition|{REMOVED}",  # a handler's commit waits
     "retention": "retention or a trim",
+    "refusal": "an earlier error",
+    "stall": "holds up its partition",
 }
 Place = tuple[int, int]
 
@@ -78,12 +82,14 @@ class Program:
         self.world, self.random = world, world.random
         self.concurrency = self.random.choice([1, 3, 8, 50])
         self.is_cut_off = self.is_paused = False
+        self.outbox = Outbox(world.sends, world.latency_s) if world.sends else None
         self.line = Line(world)
         self.line.starts = world.log.starts
         self.consumer: Subscriber[Any, Any] = Subscriber(
             self.line,
             to_topic_objects([Topic("a", value=int, on_decode_error=world.policy) if world.policy else "a"]),
             group_id="g",
+            safe=False,
             auto_offset_reset="earliest",
             auto_commit_interval_ms=self.random.choice([300, 5000]),
             max_poll_interval_ms=int(LIMIT_S * 1000),
@@ -123,7 +129,7 @@ class Program:
 
     async def run(self) -> None:
         with contextlib.suppress(ClosedError):
-            async with self.consumer:
+            async with self.outbox or contextlib.nullcontext(), self.consumer:
                 while not self.consumer.closing.begun:
                     await self.run_once()
                     if not self.world.calm and self.random.random() < 0.4:
@@ -136,6 +142,9 @@ class Program:
             await self.pass_bad_record(error)
         except ProgramError:
             pass
+        except Refused:
+            if "refusal" not in self.world.faults:
+                self.world.violated("run raises the error of a send that its handler has looked at")
         except LogeionError as error:
             is_hang = isinstance(error, DeadlineError) and "hang" in self.world.faults
             if not is_hang and not isinstance(error.__cause__, asyncio.CancelledError):
@@ -151,6 +160,21 @@ class Program:
             if not self.consumer.closing.begun and self.consumer.position(error.where) == error.raw.offset:
                 await self.consumer.seek(error.where, error.raw.offset + 1)
 
+    async def send(self) -> list[Output]:
+        """Without the fault "refusal", a handler deals with each of its failures."""
+        world = self.world
+        if self.outbox is None:
+            return []
+        has_stalls = "stall" in world.faults and not world.calm
+        outputs = self.outbox.draw_sends(0.0 if world.calm else 0.05, 0.03 * has_stalls)
+        for output in outputs:
+            if "refusal" not in world.faults or world.chance(0.3):
+                if world.chance(0.2):
+                    await flush_and_go_on(output.producer, outputs)
+                elif output.is_refused or world.chance(0.2):
+                    await self.outbox.look_at(output)
+        return outputs
+
     async def handle(self, record: Any) -> None:
         world = self.world
         attempt = Attempt(self, (record.partition, record.offset), record.key, self.is_cut_off)
@@ -162,12 +186,13 @@ class Program:
                 self.cut_off(0.0)  # a rebalance that began before this handler may soon go on without the member
                 await asyncio.sleep(10 * LIMIT_S)
             await asyncio.sleep(SLOW_S if world.strikes("slow", 0.04) else self.random.uniform(0, 0.15))
+            outputs = await self.send()
             if world.strikes("fail", 0.04):
                 raise self.random.choice([ProgramError, ProgramError, asyncio.CancelledError])
             if world.faults and self.random.random() < 0.05:
                 with contextlib.suppress(LogeionError):
                     await self.consumer.commit()
-            world.worked.add(attempt.place)
+            world.add_work([attempt.place], outputs)
             world.finished.add(attempt.place)
         except asyncio.CancelledError:
             await asyncio.sleep(self.random.uniform(0, 0.5))  # cleans up
@@ -180,10 +205,10 @@ class HandlerWorld(World):
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
         self.faults = [fault for fault in FAULTS if self.random.random() < 0.5] if seed % 13 > 3 else []
+        self.faults += [fault for fault in ("refusal", "stall") if seed % 13 > 3 and self.chance(0.6)]
         self.attempts: list[Attempt] = []
         self.previous: dict[Place, Place | None] = {}  # of each record, the one before it in its mailbox
         self.newest: dict[tuple[int, bytes], Place] = {}
-        self.programs: list[Program] = []
         self.helpers: list[asyncio.Task[None]] = []
 
     def strikes(self, fault: str, chance: float) -> bool:
@@ -199,6 +224,7 @@ class HandlerWorld(World):
     def check_start(self, attempt: Attempt) -> None:
         program, place = attempt.program, attempt.place
         program.line.check_session()
+        self.settle_work()
         for other in self.attempts:
             same_key = attempt.key is not None and (other.place[0], other.key) == (place[0], attempt.key)
             is_excused = other.program is not program and (other.is_cut_off or attempt.is_cut_off)
@@ -216,6 +242,7 @@ class HandlerWorld(World):
             self.violated(f"a finished record is repeated: {place}")
 
     def check_commits(self) -> None:
+        self.settle_work()
         # Retention excuses a record that nobody works on, but not one whose member still has its partition.
         running = {attempt.place for attempt in self.attempts if not attempt.is_cut_off} - self.worked
         for tp, end in self.log.committed.items():
@@ -270,6 +297,7 @@ class HandlerWorld(World):
         until = clock.now() + 180
         while (left := [place for place in self.previous if not self.is_settled(place)]) and not self.violations:
             await asyncio.sleep(1.0)
+            self.settle_work()
             if clock.now() > until:
                 self.violated(f"records stay unfinished: {left}")
         for program in self.programs:

@@ -35,7 +35,7 @@ class SlowRelease(World):
             self.worked.add((record.partition, record.offset))
 
         options = {"max_poll_interval_ms": int(LIMIT_S * 1000), "on_revoked": on_revoked, **PROTOCOLS[self.protocol]}
-        async with Subscriber(line, to_topic_objects(["a"]), group_id="g", safe=True, **options) as consumer:
+        async with Subscriber(line, to_topic_objects(["a"]), group_id="g", **options) as consumer:
             await consumer.run(handle, concurrency=PARTITIONS)
 
     async def run(self):
@@ -68,7 +68,12 @@ class ShortTimeout(World):
             await asyncio.sleep(0.2)
             self.worked.add((record.partition, record.offset))
 
-        options = {"max_poll_interval_ms": limit_ms, "auto_offset_reset": "earliest", **PROTOCOLS["eager"]}
+        options = {
+            "max_poll_interval_ms": limit_ms,
+            "auto_offset_reset": "earliest",
+            "safe": False,
+            **PROTOCOLS["eager"],
+        }
         async with Subscriber(Network(self), to_topic_objects(["a"]), group_id="g", **options) as consumer:
             await consumer.run(handle, concurrency=6)
 

@@ -1,7 +1,8 @@
-"""Draws the lives of a service that uses ``run`` with ``safe=True``, on the stage of consumer_world.py.
+"""Draws the lives of a service that uses a group's ``run``, on the stage of consumer_world.py.
 
 Seeds have bad records, outages, calls that fail once, slow failures, handlers that skip or reject, hot keys, backlogs,
 one or three partitions, and letters that are refused for a while. Members are deployed anew, and killed.
+In a third of the seeds each call ends with a send (outputs.py), and half of the failures are refusals of that send.
 
 The judge knows which records are bad. Each record must end as handled or as a letter, in the order of its key, before
 a commit passes it. Each bad record must become a letter, and no good one, within the limits that the manual states.
@@ -29,9 +30,11 @@ from logeion.client.positions import TopicPartition
 from logeion.wire.records import Record, build_batch
 from tests.sim import consumer_world
 from tests.sim.consumer_world import PARTITIONS, PROTOCOLS, Network, ProgramError, World
+from tests.sim.outputs import Outbox
 
 WINDOWS = [(2000, 100), (2000, 100), (150, 10), (40, 5), (2000, 100)]
 TRAFFIC_RECORDS, TRAFFIC_MAX_S, END_S = 400, 60.0, 300.0
+SEND_S = 0.01
 # What the judge allows: for each member, and in a steady service.
 GOOD_LETTERS_MAX, RETRIES_PER_S, RETRIES_AT_FIRST = 12, 11, 100
 SET_ASIDE_S, RECOVERY_S = 15.0, 10.0
@@ -91,13 +94,13 @@ class Member:
         self.world, self.is_killed = world, False
         self.failed_at: dict[Truth, float] = {}
         self.good_letters = self.retries_in_outage = 0
+        self.outbox = Outbox(world.sends, SEND_S) if world.sends else None
         self.line = Line(world)
         self.line.member = self
         self.consumer: Subscriber[Any, Any] = Subscriber(
             self.line,
             to_topic_objects(["a"]),
             group_id="g",
-            safe=True,
             auto_commit_interval_ms=world.random.choice([300, 5000]),
             on_assigned=self.on_assigned,
             **PROTOCOLS[world.protocol],
@@ -109,7 +112,7 @@ class Member:
             self.world.allow_repeats(tp.partition, self.world.log.committed.get(tp, 0))
 
     async def run(self) -> None:
-        async with self.consumer:
+        async with self.outbox or contextlib.nullcontext(), self.consumer:
             await self.consumer.run(self.handle, concurrency=self.world.concurrency)
 
     def kill(self) -> None:
@@ -126,11 +129,16 @@ class Member:
             await asyncio.sleep(world.fail_s)
             truth.failed_at = min(truth.failed_at, clock.now())
             self.failed_at.setdefault(truth, clock.now())
-            raise
+            if self.outbox is None or world.chance(0.5):
+                raise
+            self.outbox.send(is_refused=True)
+            return
         finally:
             del world.running[self, truth]
-        truth.is_settled = True
-        world.handled.add(truth)
+        if self.outbox is None or truth.kind == "skipped":
+            world.on_handled(truth)
+        else:
+            self.outbox.send().delivery.add_done_callback(lambda sent: sent.peek() or world.on_handled(truth))
 
     async def call(self, truth: Truth) -> None:
         world = self.world
@@ -216,6 +224,10 @@ class RetryWorld(World):
                 self.violated(f"the commit of partition {tp.partition} goes back from {self.highest[tp]} to {end}")
             self.highest[tp] = end
 
+    def on_handled(self, truth: Truth) -> None:
+        truth.is_settled = True
+        self.handled.add(truth)
+
     def on_letter(self, member: Member, truth: Truth) -> None:
         truth.is_settled = True
         if truth.kind in ("bad", "rejected"):
@@ -236,8 +248,8 @@ class RetryWorld(World):
             if not self.skips and member.retries_in_outage > RETRIES_AT_FIRST + RETRIES_PER_S * self.outage_s:
                 self.violated(f"{member.retries_in_outage} retries in an outage of {self.outage_s} s")
         if self.outage_seen_by and not self.acts and (late_s := self.recovered_at - self.outage[1]) > RECOVERY_S:
-            has_good_ones = any(truth.kind == "good" and truth.failed_at < math.inf for truth in self.truths.values())
-            if has_good_ones:
+            failed = [truth for truth in self.truths.values() if truth.kind == "good" and truth.failed_at < math.inf]
+            if any(truth in self.handled or not truth.is_settled for truth in failed):  # ``on_letter`` judges the rest
                 self.violated(f"the service is at work only {late_s:.0f} s after the outage")
 
     # The stage

@@ -11,9 +11,12 @@ from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer.controls import Controls
 from logeion.client.consumer.life import Life
 from logeion.client.consumer.member import Member
+from logeion.client.consumer.unfinished import Unfinished
+from logeion.client.producer.transaction_offsets import TransactionSource
 from logeion.client.progress import ReadProgress
 from logeion.wire.errors import UnknownMemberIdError
 from tests.sim.consumer_world import POLICIES, Violated, run_seed
+from tests.sim.outputs import has_sends
 
 
 def test_no_seed_skips_or_repeats_a_record():
@@ -85,4 +88,33 @@ def test_a_planted_bug_is_found(bug, monkeypatch):
     monkeypatch.setattr(owner, name, planted)
     with pytest.raises(Violated, match=symptom):
         for seed in range(300) if bug in BESIDE_BAD_RECORDS else range(0, 1200, len(POLICIES)):
+            if not has_sends(seed):  # there these bugs have other symptoms too
+                run_seed(seed)
+
+
+async def commit_all(_, finished, *__, **___):
+    return finished
+
+
+async def do_nothing(_):
+    pass
+
+
+PLANTED_WITH_SENDS = {
+    "a commit is ahead of a send": (Unfinished, "limit_commit", commit_all, "unfinished records"),
+    "a transaction is ahead of a send": (TransactionSource, "wait_for_other_sends", do_nothing, "unfinished records"),
+    "a failed send counts as finished": (Unfinished, "is_to_blame", lambda *_: False, "unfinished records"),
+    "a new loop finishes the last record": (Unfinished, "restart", do_nothing, "unfinished records"),
+    "a seek finishes earlier records": (ReadProgress, "inherit_uncommitted_records", lambda *_: None, "unfinished"),
+    "a last commit waits for no send": (Member, "wait_for_sends", do_nothing, "are (repeated|not committed)"),
+}
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("bug", PLANTED_WITH_SENDS)
+def test_a_planted_bug_of_sends_is_found(bug, monkeypatch):
+    owner, name, planted, symptom = PLANTED_WITH_SENDS[bug]
+    monkeypatch.setattr(owner, name, planted)
+    with pytest.raises(Violated, match=symptom):
+        for seed in filter(has_sends, range(600)):
             run_seed(seed)

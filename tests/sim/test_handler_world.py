@@ -7,10 +7,13 @@ import pytest
 
 from logeion.client.consumer import dispatcher, mailboxes
 from logeion.client.consumer.dispatcher import Dispatcher
+from logeion.client.consumer.handler_sends import HandlerSends
 from logeion.client.consumer.mailboxes import Mailboxes
 from logeion.client.consumer.retries import Retries
+from logeion.client.work import Work
 from tests.sim import retry_world
 from tests.sim.handler_world import run_seed
+from tests.sim.outputs import has_sends
 from tests.sim.world.engine import Violated
 
 ADD, FINISH = Mailboxes.add, Mailboxes.finish
@@ -52,6 +55,36 @@ def test_a_planted_bug_is_found(bug, monkeypatch):
     with pytest.raises(Violated, match=symptom):
         for seed in range(100):
             run_seed(seed)
+
+
+def give_up_as_if_finished(sends, entry):
+    del sends._boxes.sending[entry]
+    sends._boxes.finish(entry)
+
+
+UNFINISHED = "unfinished records|before .* has finished"
+PLANTED_WITH_SENDS = {
+    "a commit is ahead of a send": (Work, "when_sent", lambda _, callback: callback()),
+    "a failed send counts as finished": (Work, "take_error", lambda _: None),
+    "a send that outlasts a drain counts as finished": (HandlerSends, "give_up", give_up_as_if_finished),
+}
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("bug", PLANTED_WITH_SENDS)
+def test_a_planted_bug_of_sends_is_found(bug, monkeypatch):
+    monkeypatch.setattr(*PLANTED_WITH_SENDS[bug])
+    with pytest.raises(Violated, match=UNFINISHED):
+        for seed in filter(has_sends, range(300)):
+            run_seed(seed)
+
+
+@pytest.mark.second_tier
+def test_with_safe_a_failed_send_that_counts_as_finished_is_found(monkeypatch):
+    monkeypatch.setattr(*PLANTED_WITH_SENDS["a failed send counts as finished"])
+    with pytest.raises(Violated, match=UNFINISHED):
+        for seed in filter(has_sends, range(100)):
+            retry_world.run_seed(seed)
 
 
 @pytest.mark.second_tier

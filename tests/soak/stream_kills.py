@@ -107,7 +107,9 @@ class Input:
 
 
 def create(client: logeion.Client, topic: str) -> None:
-    client.admin.create_topic(topic, partitions=PARTITIONS, replication_factor=len(client.admin.cluster().brokers))
+    replicas = len(client.admin.cluster().brokers)
+    # A processor loads no table from a topic whose records expire.
+    client.admin.create_topic(topic, partitions=PARTITIONS, replication_factor=replicas, configs={"retention.ms": "-1"})
 
 
 class Instances(Workload):

@@ -101,7 +101,7 @@ class Version:
         elif place == "timer":
             self.state = processor.timer("t", key=kind, clock="wall")(lambda key, task: None)
         elif place in ("window", "session"):
-            span = streams.Tumbling(10) if place == "window" else streams.Session(10)
+            span = streams.Tumbling(10, grace=0) if place == "window" else streams.Session(10, grace=0)
             processor.window("t", self.source, span, start=[], value=list[kind], to=print, merge=max)(self._add)
             self.state = processor.states[0]
         else:

@@ -220,6 +220,35 @@ def test_records_that_are_sent_right_after_the_start_are_not_missed(scene: Scene
     counted(scene, counter, 5)
 
 
+@pytest.mark.second_tier
+def test_a_run_to_the_end_fails_at_a_transaction_that_stays_open(scene: Scene) -> None:
+    counter = scene.counter()
+    with scene.client.producer(transactional_id=f"{scene.name}-older") as older, older.transaction():
+        older.send(counter.source.name, b"1", b"a").result(WAIT_S)
+        process = scene.start(counter.processor, until="end", default_api_timeout_ms=4000)
+        with pytest.raises(logeion.DeadlineError, match=f"open transaction.*'{scene.name}-older'"):
+            process.ended.result(WAIT_S)
+
+
+@pytest.mark.second_tier
+def test_a_table_that_is_everywhere_is_loaded_within_a_limit_and_then_follows_its_topic(scene: Scene) -> None:
+    rates, orders = (Topic(f"{scene.name}-{name}", key=str, value=int) for name in ("rates", "orders"))
+    scene.create(rates, orders)
+    processor, seen = streams.Processor(scene.name), []
+    rate_of = processor.table_of(rates, everywhere=True)
+    processor.on(orders)(lambda record, task: seen.append(rate_of["euro"]))
+    scene.send(orders, ["ada"], 0)
+    with scene.client.producer(transactional_id=f"{scene.name}-bank") as bank, bank.transaction():
+        bank.send(rates, 1, "euro").result(WAIT_S)
+        process = scene.start(processor, until="end", default_api_timeout_ms=3000)
+        with pytest.raises(logeion.DeadlineError, match=f"open transaction.*'{scene.name}-bank'"):
+            process.ended.result(WAIT_S)
+    scene.start(processor)
+    until(lambda: seen == [1], WAIT_S, "the loaded rate")
+    scene.send(rates, ["euro"], 2)
+    until(lambda: scene.send(orders, ["ada"], 0) or seen[-1] == 2, WAIT_S, "the new rate")
+
+
 # Restores
 
 
@@ -499,7 +528,9 @@ def test_the_last_window_closes_once_the_broker_has_confirmed_the_silence(scene:
     counter = scene.counter(idle=0.2)
     closed = Topic(f"{scene.name}-closed", key=str, value=int)
     scene.create(closed)
-    counter.processor.window("w", counter.source, streams.Tumbling(100), start=0, to=closed)(lambda total, _: total + 1)
+    counter.processor.window("w", counter.source, streams.Tumbling(100, grace=0), start=0, to=closed)(
+        lambda total, _: total + 1
+    )
     scene.send(counter.source, "aaa", timestamp_ms=0)
     scene.run(counter.processor)
     assert scene.values(closed) == []  # a run to the end keeps the window
@@ -510,7 +541,9 @@ def test_the_last_window_closes_once_the_broker_has_confirmed_the_silence(scene:
 @pytest.mark.second_tier
 def test_a_service_warns_of_late_records_once_a_minute(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:
     counter = scene.counter(idle=None)
-    counter.processor.window("w", counter.source, streams.Tumbling(100), start=0, to=counter.sink)(lambda total, _: 1)
+    counter.processor.window("w", counter.source, streams.Tumbling(100, grace=0), start=0, to=counter.sink)(
+        lambda total, _: 1
+    )
     process = scene.start(counter.processor)
     for sent, at_ms in enumerate((streams.DAY, 0, 0), 1):
         scene.send(counter.source, "a", timestamp_ms=at_ms)
@@ -541,7 +574,9 @@ def test_a_replay_through_a_new_key_makes_no_record_late(scene: Scene) -> None:
     upstream, downstream = streams.Processor(f"{scene.name}-up"), streams.Processor(scene.name)
     upstream.feeds(by_key)
     upstream.on(source)(lambda record, task: task.send(by_key, 1, "all"))
-    downstream.window("w", by_key, streams.Tumbling(10), start=0, to=totals)(lambda total, amount: total + amount)
+    downstream.window("w", by_key, streams.Tumbling(10, grace=0), start=0, to=totals)(
+        lambda total, amount: total + amount
+    )
     for partitions, times, closed in (((0, 1), range(31), [20] * 3), ((0, 1, 2), range(31, 51), [20] * 3 + [29, 30])):
         with scene.client.producer() as producer:
             for at_ms in times:
@@ -569,8 +604,11 @@ def test_a_failed_record_is_never_passed(scene: Scene) -> None:
 
 @pytest.mark.second_tier
 def test_a_signal_ends_a_run_well_and_a_bad_record_fails_the_instance_of_a_job(
-    scene: Scene, monkeypatch: pytest.MonkeyPatch
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
+    # Without a handler, this process would die of the signal.
+    of_pytest = signal.signal(signal.SIGTERM, lambda *_: None)
+    request.addfinalizer(lambda: signal.signal(signal.SIGTERM, of_pytest))
     counter, before = scene.counter(), signal.getsignal(signal.SIGTERM)
     counter.processor.on(counter.source)(lambda record, task: os.kill(os.getpid(), signal.SIGTERM))
     monkeypatch.setenv(instance.INSTANCE, "job.host.0")
@@ -701,7 +739,7 @@ streams.run(shop, {scene.bootstrap!r})
             assert [(record.key, record.value) for record in scene.read(sales, 1)] == [("ada", 3.0)]
         finally:
             process.terminate()
-    assert process.returncode == 0
+    assert process.returncode == -signal.SIGTERM
 
 
 # The manual

@@ -261,6 +261,15 @@ def test_an_output_that_is_too_large_fails_its_own_call_and_the_letter_names_the
     assert (letter.value, dict(letter.headers)["logeion.dead-letter.offset"]) == (None, b"0")
 
 
+def test_a_letter_leaves_out_the_secrets_of_an_address_in_the_error() -> None:
+    processor, source = Processor("p", on_error="dead-letter:dead"), Topic("in")
+    processor.on(source)(lambda record, task: int("https://shop:secret@prices.example/cup?key=secret"))
+    driver = Driver(processor)
+    driver.send(source, b"cup")
+    (letter,) = driver.output(Topic("dead"))
+    assert dict(letter.headers)["logeion.dead-letter.error"].endswith(b"'https://prices.example/cup'")
+
+
 def test_a_topics_own_policy_decides_about_what_cannot_be_decoded() -> None:
     processor = Processor("p")
     processor.on(Topic("in", value=int, on_decode_error="dead-letter:dead"))(lambda record, task: None)
@@ -377,7 +386,7 @@ def test_the_last_window_of_a_silent_input_closes_by_the_clock(idle: float | Non
 
 def test_time_stands_while_no_broker_confirms_the_end() -> None:
     processor = Processor("p", idle=1)
-    processor.window("w", IN, Tumbling(10), start=0, to=OUT)(max)
+    processor.window("w", IN, Tumbling(10, grace=0), start=0, to=OUT)(max)
     machine = machine_of(processor)
     machine.on_fetched("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
     for wall_ms, fresh in ((0, True), (5000, False), (9000, True), (10_009, True)):
@@ -442,7 +451,7 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     upstream.on(IN)(lambda record, task: task.send(OUT, 1, "all"))
     if feeds:
         upstream.feeds(OUT)
-    downstream.window("w", OUT, Tumbling(10), start=0, to=IN)(lambda total, value: total + value)
+    downstream.window("w", OUT, Tumbling(10, grace=0), start=0, to=IN)(lambda total, value: total + value)
     fast, slow, silent = (machine_of(upstream, task, 3) for task in range(3))
     reader, counts = machine_of(downstream), streams.Counts()
 
@@ -462,7 +471,8 @@ def test_records_with_a_new_key_wait_for_the_slowest_upstream_task(feeds: bool, 
     pass_on(silent, range(0), 1000)
     assert not (feeds and reader.uncommitted_outputs)
     pass_on(silent, range(0), 2001)
-    assert [record.value for record in reader.uncommitted_outputs] == [b"20" if feeds else b"10"] * 3
+    assert [record.value for record in reader.outputs_without_late_letters] == [b"20" if feeds else b"10"] * 3
+    assert len(reader.late_letters) == late
     reader.on_committed(counts)
     assert counts.late == late
 
@@ -475,7 +485,7 @@ def mark(time_ms: int, task: int = 0, tasks: int = 1, *, idle: bool = False, pro
 def test_a_mark_does_not_overtake_the_older_records_of_another_input(marks: list[RawRecord]) -> None:
     processor, counts = Processor("p"), streams.Counts()
     processor.on(OUT)(lambda record, task: None)
-    processor.window("w", IN, Tumbling(10), start=0, to=OUT)(max)
+    processor.window("w", IN, Tumbling(10, grace=0), start=0, to=OUT)(max)
     machine = machine_of(processor)
     machine.on_fetched("out", Fetched(marks, 2, 0, True))
     machine.on_fetched("in", Fetched([RawRecord(0, 5, b"a", b"1")], 1, 0, True))

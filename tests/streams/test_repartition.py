@@ -41,7 +41,7 @@ class Stock:
         prices, stock = app.table_of(app.repartition(self.prices)), app.table("stock", key=str, value=int)
         app.on(self.orders)(lambda order, task: task.send(self.out, f"{order.key} at {task.time_ms}"))
         app.on(self.supply)(lambda record, task: stock.__setitem__(record.key, 10))
-        app.window("w", by_product, Tumbling(5), start="", to=lambda window, task: None)(max)
+        app.window("w", by_product, Tumbling(5, grace=0), start="", to=lambda window, task: None)(max)
 
         @app.on(by_product)
         def sell(order: Any, task: streams.Task) -> None:
@@ -165,7 +165,7 @@ def test_a_replay_of_equal_or_disordered_times_always_gives_the_same(spread_ms: 
 
 def grouping(by: Any = lambda record: "all", **options: Any) -> Processor:
     processor = Processor("p", **options)
-    processor.window("w", processor.repartition(IN, by=by), Tumbling(10), start=0, to=OUT)(int.__add__)
+    processor.window("w", processor.repartition(IN, by=by), Tumbling(10, grace=0), start=0, to=OUT)(int.__add__)
     return processor
 
 
@@ -329,7 +329,9 @@ def test_a_handler_that_moves_to_a_second_repartition_loses_no_record_on_its_way
 def test_new_keys_of_a_stream_need_not_fit_its_codec(codec: Any, value: Any, key: Any) -> None:
     processor, topic, seen = Processor("p"), Topic("in", value=type(value), codec=codec), []
     by_key = processor.repartition(topic, by=lambda record: key, key=int if key == 7 else tuple[int, str])
-    processor.window("w", by_key, Tumbling(10), start=0, to=lambda window, _: seen.append(window.key))(lambda n, _: n)
+    processor.window("w", by_key, Tumbling(10, grace=0), start=0, to=lambda window, _: seen.append(window.key))(
+        lambda n, _: n
+    )
     driver = Driver(processor, TASKS)
     driver.send(topic, value)
     driver.advance(MINUTE)
@@ -399,7 +401,9 @@ def test_time_passes_through_a_chain_of_processors_that_repartition(scene: Scene
     first.feeds(middle)
     by_parity = first.repartition(source, by=lambda record: "ac"[record.timestamp_ms % 2])
     first.on(by_parity)(lambda record, task: task.send(middle, 1, "x"))
-    second.window("w", second.repartition(middle, by=lambda _: "all"), Tumbling(10), start=0, to=totals)(int.__add__)
+    second.window("w", second.repartition(middle, by=lambda _: "all"), Tumbling(10, grace=0), start=0, to=totals)(
+        int.__add__
+    )
     fill(scene, [(source, 1, None, at_ms % TASKS, at_ms) for at_ms in range(35)])
     scene.run(first)
     assert (scene.run(second).late, scene.values(totals, 3)) == (0, [10] * 3)

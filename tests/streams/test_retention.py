@@ -13,12 +13,13 @@ import logeion
 from logeion import Acl, Topic, streams
 from logeion.client.admin.retention import parse_retention
 from logeion.streams import DAY, views
-from logeion.streams.cluster import copies, table_warnings
+from logeion.streams.cluster import table_warnings
 from logeion.streams.cluster.copies import wall_clock_ms
 from logeion.streams.task.inputs import Fetched
 from logeion.streams.task.table_gaps import TombstoneWatch
 from logeion.testing.secured import secured_broker
 from logeion.wire.records import Record as RawRecord
+from tests.harness import in_process
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 from tests.streams.scene import WAIT_S, Scene
@@ -102,16 +103,25 @@ def test_a_view_warns_once_if_it_was_behind_for_longer_than_tombstones_last(
 
 
 @pytest.mark.second_tier
-def test_an_everywhere_table_under_retention_warns_and_keeps_its_file(
-    scene: Scene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("everywhere", [False, True])
+def test_a_table_of_a_topic_that_deletes_is_refused_until_the_topic_is_compacted(
+    scene: Scene, everywhere: bool
 ) -> None:
-    lookups = Lookups(scene, WEEKLY, everywhere=True)
-    assert lookups.ask() == "kept" and caplog.text.count("cleanup.policy=compact") == 1
-    scene.send(lookups.rows, "bc")
+    lookups = Lookups(scene, WEEKLY, everywhere=everywhere)
+    for _ in range(2):
+        with pytest.raises(streams.StreamsError, match="retention deletes records") as refusal:
+            lookups.ask()
+    in_process.run(*refusal.value.hint.split("`")[1].split()[1:], "-b", scene.bootstrap)
+    assert lookups.ask() == "kept"
+
+
+@pytest.mark.second_tier
+def test_a_table_that_is_loaded_goes_on_from_its_changelog_though_its_topic_deletes(scene: Scene) -> None:
+    lookups = Lookups(scene, COMPACT, everywhere=False)
+    assert lookups.ask() == "kept"
+    scene.admin.alter_topic(lookups.rows.name, set_values=WEEKLY | {"cleanup.policy": "delete"})
     scene.admin.delete_records(lookups.rows.name, 0, 1)
-    monkeypatch.setattr(copies, "wall_clock_ms", lambda: wall_clock_ms() + 9 * DAY)
-    assert lookups.ask() == "kept" and "may lack rows" not in caplog.text
-    assert lookups.ask("new-host") is None and "may lack rows" in caplog.text
+    assert lookups.ask("new-host") == "kept"
 
 
 @pytest.mark.second_tier

@@ -41,7 +41,7 @@ def test_daily_windows_hold_a_zones_days_and_close_at_its_midnight(zone: str, fi
         return datetime.fromtimestamp(at_ms / 1000, ZoneInfo(zone)).date()
 
     closed: list[Any] = []
-    kind = Tumbling(DAY, zone=zone) if days == 1 else Hopping(days * DAY, DAY, zone=zone)
+    kind = Tumbling(DAY, grace=0, zone=zone) if days == 1 else Hopping(days * DAY, DAY, grace=0, zone=zone)
     driver = Driver(summing(kind, lambda window, task: closed.append((window, task.stream_time_ms))))
     first_ms = int(datetime.fromisoformat(first).replace(tzinfo=UTC).timestamp()) * 1000
     times = range(first_ms, first_ms + 5 * DAY, HOUR // 2)
@@ -61,11 +61,11 @@ def test_a_wrong_zone_is_refused(size: int, zone: Any) -> None:
 
 
 def test_a_window_without_a_zone_has_the_shape_that_earlier_versions_stored() -> None:
-    assert summing(Tumbling(10)).states[0].shape.startswith("Tumbling(size=10, grace=0)")
+    assert summing(Tumbling(10, 0)).states[0].shape.startswith("Tumbling(size=10, grace=0)")
 
 
 def test_the_warning_names_idle_only_if_that_has_made_records_late(caplog: pytest.LogCaptureFixture) -> None:
-    driver = Driver(summing(Tumbling(SECOND)))
+    driver = Driver(summing(Tumbling(SECOND, grace=0)))
     for at_ms in (MINUTE, 0):
         driver.send(IN, 1, "a", timestamp_ms=at_ms)
     driver.advance(30 * SECOND)
@@ -86,7 +86,7 @@ def test_idle_is_also_the_cause_when_an_upstream_task_wakes_behind_the_others() 
 
 
 def test_dead_letters_and_late_records_have_the_present_time_and_name_their_own() -> None:
-    driver = Driver(summing(Tumbling(10), lambda window, task: 1 / 0, on_error="dead-letter:dead"))
+    driver = Driver(summing(Tumbling(10, grace=0), lambda window, task: 1 / 0, on_error="dead-letter:dead"))
     for value, key, at_ms in ((b"1", b"a", 1), (b"x", b"a", 2), (b"1", None, 3), (b"1", b"a", 50), (b"1", b"a", 4)):
         driver.send(Topic("in"), value, key, timestamp_ms=at_ms)
     letters, (late,) = driver.output(Topic("dead")), driver.output(LATE)

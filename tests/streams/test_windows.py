@@ -44,7 +44,9 @@ def by_model(kind: Kind, records: list[tuple[str, int]]) -> tuple[list[tuple[str
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("kind", [Tumbling(10), Tumbling(10, 4), Hopping(10, 4, 3), Session(4), Session(3, 9)], ids=str)
+@pytest.mark.parametrize(
+    "kind", [Tumbling(10, grace=0), Tumbling(10, 4), Hopping(10, 4, 3), Session(4, grace=0), Session(3, 9)], ids=str
+)
 @settings(max_examples=10)
 @given(st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 24)), min_size=24, max_size=24))
 def test_windows_equal_the_model_through_crashes(kind: Kind, drawn: list[tuple[str, int]]) -> None:
@@ -88,7 +90,7 @@ def test_a_window_closes_at_its_end_plus_grace_and_names_its_bounds() -> None:
 
 def test_a_record_without_a_key_fails_in_a_window() -> None:
     processor = Processor("p")
-    processor.window("w", IN, Tumbling(10), start=0, to=OUT)(operator.add)
+    processor.window("w", IN, Tumbling(10, grace=0), start=0, to=OUT)(operator.add)
     with pytest.raises(streams.ProcessingError, match="needs a key"):
         Driver(processor).send(IN, 1)
 
@@ -96,14 +98,14 @@ def test_a_record_without_a_key_fails_in_a_window() -> None:
 @pytest.mark.parametrize(("total", "said"), [(None, "must return the total"), (1.5, "change start=")])
 def test_a_wrong_total_is_explained(total: object, said: str) -> None:
     processor = Processor("p")
-    processor.window("w", IN, Tumbling(10), start=0, to=OUT)(lambda *_: total)
+    processor.window("w", IN, Tumbling(10, grace=0), start=0, to=OUT)(lambda *_: total)
     with pytest.raises(streams.ProcessingError, match=f"the total of window 'w' .*{said}"):
         Driver(processor).send(IN, 1, "a")
 
 
 def test_the_dead_letter_of_a_window_has_its_key_and_total() -> None:
     processor = Processor("p", on_error="dead-letter:out")
-    processor.window("w", IN, Tumbling(10), start=0, to=lambda window, task: 1 / 0)(operator.add)
+    processor.window("w", IN, Tumbling(10, grace=0), start=0, to=lambda window, task: 1 / 0)(operator.add)
     driver = Driver(processor)
     driver.send(IN, 7, "a", timestamp_ms=0)
     driver.send(IN, 1, "b", timestamp_ms=10)

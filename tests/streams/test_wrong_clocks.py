@@ -21,7 +21,12 @@ from tests.streams.test_machine import machine_of, work
 
 IN, OUT = (Topic(name, key=str, value=int) for name in ("in", "out"))
 YEAR = 365 * DAY
-KINDS = [Tumbling(MINUTE), Hopping(2 * MINUTE, MINUTE), Session(MINUTE), Tumbling(DAY, zone="Europe/Berlin")]
+KINDS = [
+    Tumbling(MINUTE, grace=0),
+    Hopping(2 * MINUTE, MINUTE, grace=0),
+    Session(MINUTE, grace=0),
+    Tumbling(DAY, grace=0, zone="Europe/Berlin"),
+]
 
 
 def make_processor(kind: Any, *, repartition: bool = False) -> Processor:
@@ -77,7 +82,7 @@ def test_no_window_is_emitted_twice_however_the_clock_jumps(kind: Any, steps: li
 
 
 def test_the_backlog_after_a_wrong_clock_counts_and_one_warning_names_the_clock(caplog: Any) -> None:
-    driver = Driver(make_processor(Tumbling(MINUTE)))
+    driver = Driver(make_processor(Tumbling(MINUTE, grace=0)))
     driver.send(IN, 1, "a")
     driver.advance(YEAR)
     driver.advance(HOUR - YEAR)
@@ -102,7 +107,7 @@ def test_a_row_that_is_written_under_a_clock_behind_gets_its_whole_ttl() -> None
 
 @pytest.mark.parametrize(("lasts_s", "closed"), [(int(SETTLE_S) - 1, 0), (int(SETTLE_S) + 1, 1)])
 def test_idle_follows_a_step_of_the_clock_only_once_it_has_lasted(lasts_s: int, closed: int) -> None:
-    machine, steps = machine_of(make_processor(Tumbling(DAY))), ClockSteps(0, 0)
+    machine, steps = machine_of(make_processor(Tumbling(DAY, grace=0))), ClockSteps(0, 0)
     machine.on_fetched("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
     for second in range(100):
         wall_ms = second * SECOND + (YEAR if 0 <= second - 30 < lasts_s else 0)
@@ -118,7 +123,7 @@ def test_other_processors_are_not_told_a_time_that_is_ahead_of_the_clock() -> No
 
 @pytest.mark.parametrize("idle", [False, True])
 def test_a_mark_from_a_wrong_clock_does_not_make_the_backlog_behind_it_late(idle: bool) -> None:
-    driver = Driver(make_processor(Tumbling(MINUTE)))
+    driver = Driver(make_processor(Tumbling(MINUTE, grace=0)))
     old_ms = driver.now_ms - HOUR
     for mark in (Mark("feeder", 0, 1, old_ms + YEAR, idle), Mark("feeder", 0, 1, driver.now_ms, idle)):
         driver.send(IN, 1, "a", timestamp_ms=old_ms)
@@ -129,7 +134,7 @@ def test_a_mark_from_a_wrong_clock_does_not_make_the_backlog_behind_it_late(idle
 @pytest.mark.parametrize("idle", [False, True])
 @pytest.mark.parametrize("ahead_ms", [10 * MINUTE, YEAR])
 def test_a_mark_from_a_wrong_clock_lets_no_input_overtake_another(ahead_ms: int, idle: bool) -> None:
-    processor, seen = make_processor(Tumbling(MINUTE)), []
+    processor, seen = make_processor(Tumbling(MINUTE, grace=0)), []
     for topic in (IN, Topic("other", key=str, value=int)):
         processor.on(topic)(lambda record, task: seen.append(record.offset))
     machine = machine_of(processor)

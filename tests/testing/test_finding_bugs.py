@@ -37,16 +37,28 @@ def test_only_committed_records_count(logeion_broker, logeion_topic, logeion_cli
     with logeion_client.producer(transactional_id=topic) as producer:
         with contextlib.suppress(ZeroDivisionError), producer.transaction():
             producer.send(topic, b"invoice").result(30)
-            assert logeion_broker._run_with_cluster(lambda cluster: kafka._has_open_transaction(cluster, topic))
             check(topic, 0, timeout_s=0)
+            logeion_broker.produce(topic, "behind")
+            with pytest.raises(AssertionError, match=f"cannot be counted.*transactional id '{topic}'"):
+                check(topic, 0, timeout_s=0)
+            assert "invoice" in logeion_broker.dump(5)
             raise ZeroDivisionError
+        assert [record.value for record in logeion_broker.records(topic)] == [b"behind"]
         with pytest.raises(AssertionError, match=r"Aborted.*: 1\n.*invoice"):
-            check(topic, timeout_s=0)
+            check(topic, value="invoice", timeout_s=0)
         with producer.transaction():
             producer.send(topic, b"invoice")
         with pytest.raises(AssertionError, match="but found 1"):
-            check(topic, 0, timeout_s=3600)
-    assert len(logeion_broker.records(topic)) == 2
+            check(topic, 0, value="invoice", timeout_s=3600)
+    assert [record.value for record in logeion_broker.tail(topic, 3)] == [b"behind", b"invoice"]
+    assert len(logeion_broker.records(topic, isolation_level="read_uncommitted")) == 3
+
+
+def test_the_brokers_faults_are_cleared(logeion_broker, logeion_topic, logeion_client):
+    topic, fault = logeion_topic(), logeion_broker.faults.error("Produce", "TOPIC_AUTHORIZATION_FAILED")
+    logeion_broker.faults.clear()
+    with logeion_client.producer() as producer:
+        assert (producer.send(topic, b"order").result(30).offset, fault.hits) == (0, 0)
 
 
 FORKS = """

@@ -93,15 +93,35 @@ def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_cli
 
 
 @pytest.mark.second_tier
-def test_a_port_in_use_is_named_in_the_summary_of_tests_that_pass(pytester, reserved, monkeypatch):
-    reserved.listen()
+def test_a_port_that_another_worker_has_is_named_in_the_summary(pytester, reserved, monkeypatch):
     port = reserved.getsockname()[1]
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     pytester.makeini(f"[pytest]\nusefixtures = logeion_broker\nlogeion_settings = listeners.port = {port}")
-    pytester.makepyfile("def test_nothing(): pass")
-    done = pytester.runpytest_subprocess("-q", "-Werror", "-p", "logeion.testing.plugin", "-p", "xdist.plugin", "-n1")
-    done.assert_outcomes(passed=1)
-    done.stdout.fnmatch_lines([f"logeion_broker: listeners.port={port} has no effect*in use*"])
+    pytester.makepyfile("""
+        import pathlib, time
+
+        def test_both_brokers_run_at_once(logeion_broker):
+            pathlib.Path(f"broker-{logeion_broker.bootstrap}").touch()
+            deadline = time.monotonic() + 60
+            while len(list(pathlib.Path().glob("broker-*"))) < 2:
+                assert time.monotonic() < deadline
+                time.sleep(0.02)
+    """)
+    plugins = "-p", "logeion.testing.plugin", "-p", "xdist.plugin"
+    done = pytester.runpytest_subprocess("-q", "-Werror", *plugins, "-n2", "--dist=each")
+    done.assert_outcomes(passed=2)
+    assert (pytester.path / f"broker-127.0.0.1:{port}").exists()
+    done.stdout.fnmatch_lines([f"logeion_broker: listeners.port={port} has no effect: another fixture*"])
+
+
+@pytest.mark.parametrize("setting", ["listeners.port", "http.port"])
+@pytest.mark.parametrize("start", [logeion.testing.broker, lambda settings: logeion.testing.cluster(1, settings)])
+def test_a_port_of_another_server_is_an_error(reserved, start, setting):
+    reserved.listen()
+    port = reserved.getsockname()[1]
+    for _ in range(2):  # a failed start must not count as a fixture that has the port
+        with pytest.raises(logeion.testing.BrokerError, match=f"{setting}={port}: .*in use"), start({setting: port}):
+            pass
 
 
 @pytest.mark.release

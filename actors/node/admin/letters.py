@@ -56,7 +56,7 @@ def _dead_letter_topic(kafka: Kafka, call: Call, name: str, topic: str | None) -
                 raise HttpError(
                     404,
                     f"{name} keeps no dead letters in {topic}",
-                    "`safe=True` changes that. If the program has another topic for them, name that topic",
+                    "a group makes that topic at its first letter. If the program has another one, name that topic",
                 )
     kafka.users.require_named_permission(call, READ, TOPIC, topic)
     return topic
@@ -69,7 +69,7 @@ async def list_dead_letters(kafka: Kafka, call: Call) -> object:
 
     async def fetch_letters(cluster: Cluster) -> list[DeadLetter]:
         source = await describe_letter_source(Admin(cluster), asked.name, topic, to_list=True)
-        return await newest_dead_letters(cluster, source, asked.limit, decode_batch)
+        return await newest_dead_letters(cluster, source, asked.limit, decode_batch, wait=False)
 
     rows = await kafka.run_query(call, fetch_letters)
     writes = Need.WRITE in call.caller.needs and allows(WRITE, TOPIC, None)
@@ -86,7 +86,8 @@ async def redrive_dead_letters(kafka: Kafka, call: Call) -> object:
     source = await kafka.run_query(call, lambda cluster: describe_letter_source(Admin(cluster), name, letters))
 
     async def run_redrive(cluster: Cluster, limit: int, *, dry_run: bool = False) -> Redriven:
-        return await Redrive(cluster, source, asked.to, decode_batch, TOGETHER).run(limit, dry_run=dry_run)
+        redrive = Redrive(cluster, source, asked.to, decode_batch, TOGETHER, wait=False)
+        return await redrive.run(limit, dry_run=dry_run)
 
     result = await kafka.run_query(call, lambda cluster: run_redrive(cluster, asked.limit, dry_run=True))
     for topic in result.sent:

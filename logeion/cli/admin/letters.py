@@ -35,16 +35,20 @@ async def _find_topic(cluster: Cluster, name: str, source: str | None) -> str:
     """The topic of the letters. Raises a CliError with the nearest name if there is no such group or queue."""
     from logeion.cli.kit.names import group_not_found_error, queue_not_found_error
     from logeion.client.admin.admin import Admin, find_letters_topic
+    from logeion.client.admin.letter_sources import is_before_first_letter
     from logeion.errors import ConfigError
 
     admin = Admin(cluster)
     try:
-        return source or await find_letters_topic(admin, name)
+        topic = source or await find_letters_topic(admin, name)
     except ConfigError:
         if any(listed.group == name for listed in await admin.groups()):
             raise
         is_queue = _command_group() == "queue"
         raise await (queue_not_found_error(admin, name) if is_queue else group_not_found_error(cluster, name)) from None
+    if source is None and await is_before_first_letter(admin, name, topic):
+        print_err(f"there is no topic {topic!r} yet; if the program names another topic, give it with --from TOPIC")
+    return topic
 
 
 def _command_group() -> str:

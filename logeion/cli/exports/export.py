@@ -179,8 +179,7 @@ def _open_cluster(bootstrap: str, timeout_s: float) -> Iterator[tuple[Cluster, R
 @contextlib.contextmanager
 def _translate_client_errors() -> Iterator[None]:
     """Turns the client's errors into CliErrors whose hints name this command's options."""
-    from logeion.client.errors import GapError, RegistryError
-    from logeion.client.frames.source import OpenTransactionError
+    from logeion.client.errors import GapError, OpenTransactionError, RegistryError
     from logeion.client.topics import DecodeError
     from logeion.errors import LogeionError
 

@@ -43,8 +43,8 @@ def run_options(command: F) -> F:
         ),
         click.option("--max-instances", type=instances, help="The limit of `program scale`.  [default: -n]"),
         click.option(
-            "--max-restarts", type=click.IntRange(0, 10_000), default=10, show_default=True,
-            help="An instance that ends more often within a minute is given up.",
+            "--max-restarts", type=click.IntRange(0, 10_000),
+            help="An instance that crashes more often within a minute is given up.  [default: no limit]",
         ),
         click.option(
             "--hung-after", type=Duration(0, 30 * DAY_S),
@@ -100,7 +100,8 @@ def run(name: str, command: tuple[str, ...], bootstrap: str, **options: Any) -> 
     """Run COMMAND several times on this host, and keep it running until Ctrl-C or SIGTERM.
 
     An instance that crashes or hangs is started again, and its group does not wait for a timeout. An instance that
-    exits with 0 has finished. Run the same command on more hosts, and control them all with `logeion program`.
+    exits with 0 has finished, and one that exits with 78 is given up. Give a job that ends --max-restarts, so that it
+    can fail. Run the same command on more hosts, and control them all with `logeion program`.
     """
     check_platform_supported()
     directory = logical_working_directory(options["chdir"])

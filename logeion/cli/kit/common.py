@@ -303,7 +303,15 @@ def show_errors_raise_last(failed: Sequence[CliError]) -> None:
 def as_cli_error(error: Exception) -> CliError:
     """The CliError, with message, hint and exit code, for an error of the client."""
     from logeion.cli.kit.refusals import add_command_permission
-    from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, RegistryError, said
+    from logeion.client.errors import (
+        ClientError,
+        ConnectError,
+        ConnectionLostError,
+        DeadlineError,
+        OpenTransactionError,
+        RegistryError,
+        said,
+    )
     from logeion.client.permissions import required_permission_of
     from logeion.errors import KafkaError
 
@@ -314,6 +322,9 @@ def as_cli_error(error: Exception) -> CliError:
         if isinstance(error, ConnectError | ConnectionLostError):
             code = NO_CONNECTION
             hint = hint_for_no_connection(hint)
+        elif isinstance(error, OpenTransactionError):
+            code = TIMEOUT
+            hint = f"`{format_cli_command('transaction ls --open')}` shows it; --timeout SECONDS waits longer"
         elif isinstance(error, DeadlineError):
             code = TIMEOUT
             hint = f"`{format_cli_command('cluster health')}` says whether all is well; --timeout SECONDS waits longer"

@@ -72,7 +72,7 @@ OPTIONS: dict[str, tuple[str, ...]] = {
     "--filter": ("--contains", "--key", "--field"),
     "--from-beginning": ("--from start",),
     "--grep": ("--contains",),
-    "--isolation-level": ("--committed",),
+    "--isolation-level": ("--committed", "--uncommitted"),
     "--json": ("--output json",),
     "--last": ("--tail",),
     "--max-messages": ("--count",),

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal
 import click
 from click.core import ParameterSource
 
-from logeion.cli.kit.common import connection_options, run_with_cluster_client
+from logeion.cli.kit.common import TIMEOUT, CliError, connection_options, run_with_cluster_client
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.registry import registry_url_option
 from logeion.cli.kit.terminal import print_err, stdout_is_terminal, translate_stdout_errors
@@ -24,7 +24,6 @@ from logeion.cli.records.selection_options import from_option, parse_selection, 
 
 if TYPE_CHECKING:
     from logeion.admin_api.selection import Selection
-    from logeion.cli.records.aborts import AbortWatch, Transaction
     from logeion.cli.records.record_format import BatchPrinter
     from logeion.cli.records.selected import Matcher
     from logeion.client.consumer.consumer import Consumer
@@ -65,7 +64,10 @@ def _is_format_string(word: str) -> bool:
 @click.option(
     "-g", "--group", help="Read as a member of this group: go on from its offsets, commit, and wait for more."
 )
-@click.option("--committed", is_flag=True, help="Leave out the records of open and aborted transactions.")
+@click.option(
+    "--committed/--uncommitted", default=True, show_default=True,
+    help="Whether to leave out the records of open and aborted transactions.",
+)  # fmt: skip
 @click.option("--rack", default="", help="Read from replicas in this rack, if the cluster allows it.")
 @click.option(
     "--format", "form", metavar="TEXT",
@@ -120,9 +122,12 @@ def consume(
     Keys and values that name a schema of the registry are printed as JSON. The command fails if no record comes
     within --timeout. With --follow or --group it waits without a limit, unless you give --timeout.
 
+    Only committed records are printed. On its way to the end, the command waits for the transactions that were open at
+    its start. It names one that takes long, and fails after --timeout.
+
     After a timeout, a member of a group commits and leaves, which takes up to 5 seconds more in an outage. --from N
-    begins at that offset in each partition that has it. With --committed, --from -N counts committed records. A format
-    also takes %s for the value, and %%. The length of a missing key or value is -1.
+    begins at that offset in each partition that has it. A format also takes %s for the value, and %%. The length of a
+    missing key or value is -1.
 
     A record must pass all filters. A TIME such as 90s, 1h or 7d counts back from now. --tail takes the last N matches
     of each partition, and prints the newest N of them.
@@ -161,12 +166,11 @@ def consume(
 
     async def consume_and_print(cluster: Cluster) -> None:
         from logeion.cli.kit.names import require_topic
-        from logeion.cli.records.aborts import AbortWatch
         from logeion.cli.records.selected import Matcher, assign_wanted_ranges
         from logeion.client.consumer.consumer import Consumer
 
-        matcher, aborts = Matcher(selection, None if raw else cluster), AbortWatch()
-        lines = _Lines(printer, matcher, aborts, count or sys.maxsize, needs_header=output == "csv")
+        matcher = Matcher(selection, None if raw else cluster)
+        lines = _Lines(printer, matcher, count or sys.maxsize, needs_header=output == "csv")
         for topic in topics:
             await require_topic(cluster, topic)
         if group is not None:
@@ -174,13 +178,20 @@ def consume(
         else:
             # A smaller fetch would give the header of CSV fewer records to take its fields from.
             sizes = SEARCH_SIZES if selection.has_filter and tail is None and not lines.needs_header else {}
+            # Only an answer shows an open transaction, so several must fit into the timeout.
+            wait_ms = round(1000 * min(LOOK_AGAIN_S, limit_s / 10))
             async with Consumer(
-                cluster, auto_offset_reset="earliest", isolation_level=isolation, client_rack=rack, **sizes
+                cluster,
+                auto_offset_reset="earliest",
+                isolation_level=isolation,
+                client_rack=rack,
+                fetch_max_wait_ms=wait_ms,
+                **sizes,
             ) as consumer:
-                consumer.on_fetched = None if committed else aborts.on_fetched
+                consumer.transactions.limit_s = limit_s
                 await assign_wanted_ranges(consumer, topics, wanted, to_end=not follow or tail is not None)
                 if tail is not None:
-                    await _print_newest_records(cluster, consumer, selection, tail, lines, timeout_s)
+                    await _print_newest_records(consumer, selection, tail, lines, timeout_s)
                     for position in consumer.positions if follow else ():
                         consumer.place(position.tp, position.next_record)
                 if lines.left and (follow or tail is None):
@@ -189,35 +200,38 @@ def consume(
                 print_err(f"note: no record of {', '.join(topics)!r} matches")
             elif not lines.printed and begin and start.kind == "time" and wanted.end.kind == "end":
                 print_err(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
-        await aborts.check_unended(cluster)
+
+    async def consume_or_explain(cluster: Cluster) -> None:
+        from logeion.client.errors import OpenTransactionError
+
+        try:
+            await consume_and_print(cluster)
+        except OpenTransactionError as error:
+            hint = "--timeout SECONDS waits longer; --uncommitted also prints open and aborted transactions"
+            raise CliError(f"the output is incomplete: {error.message}", hint, TIMEOUT) from error
 
     with translate_stdout_errors():
         pass  # reports a closed stdout before anything is read
-    run_with_cluster_client(bootstrap, timeout_s, consume_and_print)
+    run_with_cluster_client(bootstrap, timeout_s, consume_or_explain)
 
 
 class _Lines:
     """Prints up to ``most`` records."""
 
-    def __init__(
-        self, printer: BatchPrinter, matcher: Matcher, aborts: AbortWatch, most: int, *, needs_header: bool
-    ) -> None:
+    def __init__(self, printer: BatchPrinter, matcher: Matcher, most: int, *, needs_header: bool) -> None:
         # The first records give the header of CSV, so they are a whole fetch. Later ones come in small pieces.
         self.needs_header = needs_header
-        self.matcher, self.aborts = matcher, aborts
+        self.matcher = matcher
         self.printed, self.left = 0, most
         self._printer = printer
 
-    async def print_records(self, tp: TopicPartition, records: Sequence[Record], last: int = -1) -> None:
-        """``last`` is the offset up to which the partition is handed out."""
+    async def print_records(self, tp: TopicPartition, records: Sequence[Record]) -> None:
         if records := records[: self.left]:
             if printed := self._printer(tp, await self.matcher.decode_records(tp, records)):
                 self.needs_header = False
             _write_stdout(printed)
             self.printed += len(records)
             self.left -= len(records)
-        found = self.aborts.take_transactions(tp, records, last)
-        self.aborts.on_printed((records[places[0]], transaction) for places, transaction in found)
 
 
 def _make_record_formatter(form: str | None, output: str) -> BatchPrinter:
@@ -255,7 +269,7 @@ async def _consume_and_print_records(
                     # The bar makes room for the records, and comes back after a while without any.
                     bars.close()
                     progress = bars.enter_context(ProgressBar(total))
-                await lines.print_records(position.tp, selected, records[-1].offset)
+                await lines.print_records(position.tp, selected)
                 if not lines.left:
                     return
             done = lines.printed if counts_records else total - _count_remaining_offsets(consumer)
@@ -263,35 +277,28 @@ async def _consume_and_print_records(
 
 
 async def _print_newest_records(
-    cluster: Cluster, consumer: Consumer, selection: Selection, count: int, lines: _Lines, limit_s: float
+    consumer: Consumer, selection: Selection, count: int, lines: _Lines, limit_s: float
 ) -> None:
     """Takes the last ``count`` matches of each partition, and prints the newest ``count`` of them."""
-    from logeion.client.consumer.scan import offsets_by_record_count
-
     if not selection.has_filter:
         spans = {position.tp: (position.next_record, position.stop_at or 0) for position in consumer.positions}
-        starts = await offsets_by_record_count(cluster, spans, -count, committed=selection.committed)
-        for tp, offset in starts.items():
+        for tp, offset in (await consumer.offsets_of_last_records(spans, count)).items():
             consumer.place(tp, offset, spans[tp][1])
-    lasts: dict[TopicPartition, deque[tuple[Record, Transaction | None]]] = defaultdict(lambda: deque(maxlen=count))
+    lasts: dict[TopicPartition, deque[Record]] = defaultdict(lambda: deque(maxlen=count))
     total = _count_remaining_offsets(consumer)
     with ProgressBar(total) as progress:
         while some := await _poll_existing_records(consumer, limit_s, bounded=True):
             for position, records in some:
-                selected = (await lines.matcher.select_records(position.tp, records))[-count:]
-                found = lines.aborts.take_transactions(position.tp, selected, records[-1].offset)
-                by_place = {place: transaction for places, transaction in found for place in places}
-                lasts[position.tp] += ((record, by_place.get(place)) for place, record in enumerate(selected))
+                lasts[position.tp] += (await lines.matcher.select_records(position.tp, records))[-count:]
             progress.update(total - _count_remaining_offsets(consumer), "searching")
-    rows = [(tp, record, transaction) for tp, kept in lasts.items() for record, transaction in kept]
+    rows = [(tp, record) for tp, kept in lasts.items() for record in kept]
     rows = sorted(rows, key=lambda row: (row[1].timestamp, row[0], row[1].offset))[-count:][: lines.left]
     if lines.needs_header and rows:
         # The header of CSV needs the fields of all records, and its rows name no partition.
-        await lines.print_records(rows[0][0], [record for _, record, _ in rows])
+        await lines.print_records(rows[0][0], [record for _, record in rows])
     else:
         for tp, run in groupby(rows, lambda row: row[0]):
-            await lines.print_records(tp, [record for _, record, _ in run])
-    lines.aborts.on_printed((record, transaction) for _, record, transaction in rows if transaction)
+            await lines.print_records(tp, [record for _, record in run])
 
 
 async def _wait_for_new_records(
@@ -321,18 +328,21 @@ async def _poll_existing_records(
     consumer: Consumer, limit_s: float, *, bounded: bool
 ) -> list[tuple[Position, list[Record]]]:
     """The next records; none once all partitions are read to their ends. Raises DeadlineError after a stall."""
+    from logeion.client import clock
     from logeion.client.errors import DeadlineError
 
     waited_s = 0.0
     while True:
-        left = _count_remaining_offsets(consumer)
+        left, began = _count_remaining_offsets(consumer), clock.now()
         wait_s = limit_s - waited_s if waited_s else min(STALLED_S, limit_s)
         if (some := await consumer.getchunks(timeout_s=wait_s, bounded=bounded)) or consumer.finished:
             return some
-        if _count_remaining_offsets(consumer) != left:
+        # The consumer itself limits a wait for a transaction.
+        unread = (at for at in consumer.positions if not at.has_reached_stop_offset)
+        stalled = next((at for at in unread if not consumer.transactions.is_confirmed_since(at.tp, began)), None)
+        if stalled is None or _count_remaining_offsets(consumer) != left:
             waited_s = 0.0
             continue
-        stalled = next(position for position in consumer.positions if not position.has_reached_stop_offset)
         what = f"offset {stalled.next_record} of {stalled.tp.topic}-{stalled.tp.partition}"
         hint = "`logeion cluster health` may name the cause"
         if waited_s or wait_s == limit_s:
@@ -360,12 +370,12 @@ async def _consume_in_group(
         cluster,
         to_topic_objects(topics),
         group_id=group,
-        config={"auto_offset_reset": "earliest"} if start.kind == "start" else None,
+        auto_offset_reset="earliest" if start.kind == "start" else "latest",
         isolation_level=isolation,
         client_rack=rack,
     ) as member:
-        if isolation == "read_uncommitted":
-            member.watch_fetches(lines.aborts.on_fetched)
+        if start.kind == "end":
+            member.reader.use_default_resets()  # a group that retention has overtaken must not skip what is left
         while lines.left:
             waits = _iter_poll_timeouts(limit_s)
             while not (batch := member.ready_batch(min(lines.left, member.max_records))):
@@ -374,7 +384,7 @@ async def _consume_in_group(
                     await member.top_up(min(lines.left, member.max_records))
             for tp, some in groupby(batch, lambda record: TopicPartition(record.topic, record.partition)):
                 records = [Record(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in some]
-                await lines.print_records(tp, records, records[-1].offset)
+                await lines.print_records(tp, records)
             member.finish()
 
 

@@ -41,6 +41,7 @@ async def resolve_ranges(cluster: Cluster, topic: str, wanted: Wanted) -> dict[i
     # Nothing is read, so the consumer fetches as little as it can.
     async with Consumer(cluster, isolation_level=isolation, fetch_max_bytes=1, buffer_bytes=1) as consumer:
         await assign_wanted_ranges(consumer, [topic], wanted, to_end=True)
+        await consumer.wait_for_transactions({at.tp: at.stop_at or 0 for at in consumer.positions if at.fetchable})
         return {at.tp.partition: (at.next_record, at.stop_at or 0) for at in consumer.positions}
 
 

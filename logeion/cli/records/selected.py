@@ -29,11 +29,11 @@ async def assign_wanted_ranges(consumer: Consumer, topics: Sequence[str], wanted
         return
     for topic, numbers in partitions_by_topic(consumer.assignment).items():
         # The ends come first, so that a record that arrives meanwhile is not passed.
-        ends = await consumer.offsets(topic, numbers, LATEST)
-        firsts = {} if since is None else await consumer.offsets(topic, numbers, since)
+        ends = await consumer.uncommitted_offsets(topic, numbers, LATEST)
+        firsts = {} if since is None else await consumer.uncommitted_offsets(topic, numbers, since)
         stops = dict.fromkeys(numbers, end.value if end.kind == "offset" else -1)
         if end.kind == "time":
-            stops = await consumer.offsets(topic, numbers, end.value)
+            stops = await consumer.uncommitted_offsets(topic, numbers, end.value)
         for number in numbers:
             position = consumer.at(TopicPartition(topic, number))
             assert position is not None

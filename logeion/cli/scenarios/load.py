@@ -75,7 +75,7 @@ class Load:
         while not self._over.wait(POLL_S):
             with (
                 self._capture_errors(),
-                self._client.consume(self._name, group=self._name, auto_offset_reset="earliest") as records,
+                self._client.consume(self._name, group=self._name) as records,
             ):
                 while not self._over.is_set():
                     record = records.poll(POLL_S)

@@ -150,7 +150,7 @@ class KafkaConsumer(Iterator[ConsumerRecord], Collectable):
         self._commit_s = settings.get("auto_commit_interval_ms", 5000) / 1000
         self._commit_at = clock.now() + self._commit_s
         self._core: Subscriber[Any, Any] | None = None
-        level = settings.get("isolation_level", "read_uncommitted")
+        level = settings.setdefault("isolation_level", "read_uncommitted")
         self._asker = self._run_blocking(_build_on_loop(lambda: Consumer(self._cluster, isolation_level=level)))
         self._topics: frozenset[str] | None = None
         self._watching: asyncio.Task[None] | None = None  # looks for the topics of a pattern
@@ -279,7 +279,7 @@ class KafkaConsumer(Iterator[ConsumerRecord], Collectable):
             "on_revoked": None if listener is None else wrap_rebalance_callback(listener.on_partitions_revoked, loop),
             "on_lost": None if listener is None else wrap_rebalance_callback(listener.on_partitions_lost, loop),
         }
-        options = {**settings, **callbacks}
+        options = {**settings, **callbacks, "safe": False}  # kafka-python's listeners get all partitions each time
         core: Subscriber[Any, Any] = self._run_blocking(
             _build_on_loop(lambda: Subscriber(self._cluster, raw, **options))
         )

@@ -110,14 +110,15 @@ class KafkaProducer:
     """kafka-python's producer, with its settings. The default of ``buffer_memory`` is this client's own.
 
     Unlike in kafka-python 3, records without a key stay in one partition for a whole batch. ``init_transactions`` is
-    optional, and a commit raises KafkaTimeoutError after ``max_block_ms``. Failed records are logged or raised as by
-    ``logeion.Producer``.
+    optional, and a commit raises KafkaTimeoutError after ``max_block_ms``. A failed record that the program does not
+    look at is logged. With ``raise_on_failure=True``, ``flush`` and ``close`` raise it.
     """
 
     def __init__(self, **configs: Any) -> None:
         settings = select_supported_configs("KafkaProducer", KNOWN, configs)
         self._key = adapt_serializer(settings.pop("key_serializer", None))
         self._value = adapt_serializer(settings.pop("value_serializer", None))
+        settings.setdefault("raise_on_failure", False)
         settings.setdefault("linger_ms", 0)
         settings.setdefault("batch_size", 16_384)
         if settings.get("acks") == -1:

@@ -104,7 +104,9 @@ export function sendAgain(place, transaction) {
     fields: [{ name: "to_topic", label: "To topic", value: topic, required: true }],
     verb: "Send",
     command: (logeion, { to_topic }) => [
-      logeion("consume", [topic], { "-p": partition, "--from": offset, "-n": 1, "--raw": true, "-o": "json" }),
+      logeion("consume", [topic], {
+        "-p": partition, "--from": offset, "-n": 1, "--uncommitted": true, "--raw": true, "-o": "json",
+      }),
       `jq -c 'del(.timestamp${to_topic === topic ? "" : ", .partition"})'`,
       logeion("produce", [to_topic || "TOPIC"], { "--input": "json" }),
     ].join(" | "),
@@ -168,5 +170,6 @@ function consumeCommand(logeion, topic, search, values) {
   const range = { "--from": offset, "--to": end_offset, "--since": time(time_ms), "--until": time(end_time_ms) };
   const filters = Object.entries({ key, contains, field, equals }).filter(([, text]) => text);
   const chosen = Object.fromEntries(filters.map(([name, text]) => [`--${name}`, text]));
-  return logeion("consume", [topic], { "-p": partition, ...range, ...chosen, "--committed": committed, "-o": "json" });
+  const output = { "--uncommitted": !committed, "-o": "json" };
+  return logeion("consume", [topic], { "-p": partition, ...range, ...chosen, ...output });
 }

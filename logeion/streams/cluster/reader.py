@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -45,8 +46,13 @@ class Reader:
             buffer_bytes=1 << 62,
         )
         self._consumer.endless = True
+        self._consumer.transactions.limit_s = math.inf  # a service's restore outwaits a lost host's transaction
         # The last stable offset is no end: an older open transaction hides the committed records behind it.
         self._uncommitted = Consumer(cluster)
+
+    def limit_transaction_waits(self) -> None:
+        """Makes ``poll`` raise DeadlineError if an open transaction stays before a ``stop_at`` for too long."""
+        self._consumer.transactions.limit_s = self._cluster.deadline_s
 
     async def fetch_offset_ranges(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Span]:
         """What these partitions hold now."""

@@ -18,6 +18,7 @@ import msgspec
 from logeion.client import clock, telemetry
 from logeion.client.admin.retention import fetch_retention
 from logeion.client.blocking.background import get_background_loop
+from logeion.client.blocking.batch_sends import with_its_sends
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import TransactionFailedError, said
 from logeion.client.net.cluster import Cluster
@@ -28,9 +29,10 @@ from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.wire import errors
 
 from ..deploys import checks
+from ..draft import Output
 from ..errors import DamagedError, ProcessingError, StreamsError
 from ..machine import Counts, Machine
-from ..notices import Notices, warn_of_overdue_timers
+from ..notices import Notices, warn_of_open_windows, warn_of_overdue_timers
 from ..processor import Processor
 from ..state.clock_steps import ClockSteps
 from ..state.store import Store
@@ -41,6 +43,7 @@ from ..task.keys import KeyCheck
 from . import layout, own_offsets
 from .copies import Copy, log, wall_clock_ms
 from .group import Group
+from .late_letters import LateLetters
 from .metrics import Metrics
 from .reader import Reader, Span
 from .repartitioning import Repartitioning
@@ -98,6 +101,7 @@ class Runtime:
         self._busy = False
         self._aborts = 0  # since the last commit
         self._notices = Notices()
+        self._late_letters = LateLetters(cluster, processor)
         self._clock_steps = ClockSteps(wall_clock_ms(), clock.now())
         self._metrics = Metrics(processor.name)
         self._keys: KeyCheck | None = None
@@ -114,13 +118,16 @@ class Runtime:
                 try:
                     if self._run_commit_cycle():
                         warn_of_overdue_timers(self._processor, self._running_machines(), wall_clock_ms())
+                        warn_of_open_windows(self._processor, self._running_machines())
                         break
+                    self._late_letters.report_unkept()
                 except (DamagedError, errors.OffsetOutOfRangeError) as error:
                     # The start of a task rebuilds its file, or says why it cannot go on.
                     log.warning("%r takes its tasks up again: %s", self._processor, error)
                     self._drop_all_tasks()
             self._purge_repartition_topic(at_once=True)
         finally:
+            self._late_letters.report_unkept(at_once=True)
             try:
                 self._run_blocking(self._closing.aclose())
             finally:
@@ -177,6 +184,7 @@ class Runtime:
         await self._writer.producer.init_transactions()  # ends the transaction of a killed predecessor
         await self._writer.prepare_topics(processor.changelogs)
         if settings.to_end:
+            self._reader.limit_transaction_waits()
             inputs = [TopicPartition(name, task) for name in processor.sources for task in range(self._partitions)]
             spans = await self._reader.fetch_offset_ranges(inputs)
             self._ends = {
@@ -201,14 +209,12 @@ class Runtime:
         self._apply_assignment({number: claim for number, claim in claims.items() if number < self._partitions})
         starting = not assigned or len(self._running_machines()) < len(self._tasks)
         self._fetch_and_dispatch(0 if self._busy else STARTING_WAIT_S if starting else WAIT_S)
-        until = clock.now() + COMMIT_S
-        try:
-            while not self._process_tasks_until(until) and clock.now() < until and self._fetch_and_dispatch(0):
-                pass
-        except ProcessingError as error:
+        with with_its_sends():  # of handlers that use a producer of their own
+            error = self._process_until_commit()
+        if error is not None:
             telemetry.FAILED.add(1, self._processor.name, error.topic, telemetry.error_type_label(error.__cause__))
             self._commit_all_tasks()
-            raise
+            raise error
         if not self._commit_all_tasks():
             return False
         self._trim_caches()
@@ -217,6 +223,16 @@ class Runtime:
             first = next(iter(self._tasks))
             self._tasks[first] = self._tasks.pop(first)
         return self._settings.to_end and assigned and self._is_group_at_end()
+
+    def _process_until_commit(self) -> ProcessingError | None:
+        """Returns a handler's error. The work before it is still committed."""
+        until = clock.now() + COMMIT_S
+        try:
+            while not self._process_tasks_until(until) and clock.now() < until and self._fetch_and_dispatch(0):
+                pass
+        except ProcessingError as error:
+            return error
+        return None
 
     def _running_machines(self) -> list[Machine]:
         return [task.machine for task in self._tasks.values() if task.machine is not None]
@@ -280,10 +296,14 @@ class Runtime:
             store.close()
             raise
         for tp in spans if follow else copy.lagging_partitions:
-            self._call_soon_on_loop(
-                self._reader.assign_at_offset, tp, copy.places[tp].offset, spans[tp], None if follow else spans[tp].end
-            )
+            self._read_into_copy(copy, tp)
         return copy
+
+    def _read_into_copy(self, copy: Copy, tp: TopicPartition) -> None:
+        """Reads to the end of the span, or without an end once that is reached. An end limits a transaction's wait."""
+        offset, span = copy.places[tp].offset, copy.spans[tp]
+        stop_at = span.end if offset < span.end else None
+        self._call_soon_on_loop(self._reader.assign_at_offset, tp, offset, span, stop_at)
 
     def _start_restored_tasks(self) -> None:
         if self._everywhere is None or self._everywhere.lagging_partitions:
@@ -294,6 +314,8 @@ class Runtime:
             for task in waiting
             if not task.copy.lagging_partitions and task.advance_state_validation(lambda: clock.now() >= until)
         ]
+        for task in checked:
+            self._tables.require_whole_topics(task.inputs_of_new_tables)
         for task in checked:
             # If another task refuses this version, the earlier one must still fit all rows.
             if len(checked) == len(waiting) or not task.has_new_schemas:
@@ -400,7 +422,10 @@ class Runtime:
         table = next(lookup for lookup in self._processor.everywhere if lookup.topic.name == tp.topic)
         schemas, read = self._everywhere_schemas, self._reads[tp.topic]
         rows = self._call_fetching_schemas(partial(global_table_rows, table, schemas, read, tp, fetched.records))
+        before = copy.places[tp].offset
         copy.write_fetched_rows(tp, rows, fetched)
+        if before < copy.spans[tp].end <= fetched.offset:
+            self._read_into_copy(copy, tp)
         self._tables.watches[tp].on_processed_up_to(fetched.offset)
 
     def _call_fetching_schemas(self, work: Callable[[], T]) -> T:
@@ -474,7 +499,9 @@ class Runtime:
             self._run_blocking(self._writer.producer.abort_transaction())
             cause = error.__cause__ or error
             telemetry.COMMITS.add(1, self._processor.name, telemetry.error_type_label(cause))
-            if isinstance(cause, FINAL):
+            if isinstance(cause, FINAL) and self._late_letters.refusal is None and self._has_late_letters():
+                self._late_letters.on_refused(cause)  # if another output was the cause, the next commit fails again
+            elif isinstance(cause, FINAL):
                 hint = getattr(cause, "hint", "") or "fix the handler, or the topic's settings"
                 raise StreamsError(f"{self._processor!r} cannot commit: {said(cause)}", hint) from error
             self._aborts += 1
@@ -491,9 +518,17 @@ class Runtime:
         self.save()
         return True
 
+    def _has_late_letters(self) -> bool:
+        return any(machine.late_letters for _, machine in self._committing)
+
     def send_outputs(self) -> None:
         """Begins the transaction, and adds the outputs. Handlers have run before, so they cannot make it time out."""
-        outputs = [output for _, machine in self._committing for output in machine.uncommitted_outputs]
+        if self._has_late_letters():
+            self._run_blocking(self._late_letters.prepare_topic())
+        outputs: list[Output] = []
+        for _, machine in self._committing:
+            is_refused = machine.late_letters and self._late_letters.refusal is not None
+            outputs += machine.outputs_without_late_letters if is_refused else machine.uncommitted_outputs
 
         async def begin_and_send_outputs() -> None:
             await self._writer.prepare_topics({output.topic for output in outputs})
@@ -542,7 +577,10 @@ class Runtime:
         self.counts.commits += 1
         telemetry.COMMITS.add(1, self._processor.name, "")
         for task, machine in self._committing:
-            self._notices.log_commit_warnings(self._processor, machine, self.counts, clock.now())
+            self._notices.log_commit_warnings(
+                self._processor, machine, self.counts, clock.now(), has_letters=self._late_letters.refusal is None
+            )
+            self._late_letters.on_commit(machine)
             self._metrics.on_commit(machine)
             task.copy.write_committed_rows(machine.changed_rows, ends)
             machine.on_committed(self.counts)

@@ -9,6 +9,9 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
+from logeion.client.sigterm_watch import has_sigterm
+from logeion.client.stop_signals import return_on_sigterm
+
 # The handlers that the running processor has replaced.
 _replaced: dict[int, Any] = {}
 _forking = threading.local()
@@ -16,7 +19,14 @@ _forking = threading.local()
 
 @contextlib.contextmanager
 def capture_stop_signals(signals: list[int]) -> Iterator[None]:
-    """Notes the first SIGTERM or SIGINT in ``signals``. A second one acts as it did before."""
+    """Notes the first SIGTERM or SIGINT in ``signals``. A SIGTERM without a handler also ends the process later."""
+    with return_on_sigterm(lambda: signals.append(signal.SIGTERM)), _replace_signal_handlers(signals):
+        yield
+
+
+@contextlib.contextmanager
+def _replace_signal_handlers(signals: list[int]) -> Iterator[None]:
+    """Takes SIGINT, and SIGTERM from a handler of the program. A second signal acts as it did before."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -25,7 +35,7 @@ def capture_stop_signals(signals: list[int]) -> Iterator[None]:
         signals.append(number)
         _restore_signal_handlers()
 
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in (signal.SIGINT,) if has_sigterm() else (signal.SIGTERM, signal.SIGINT):
         _replaced.setdefault(number, signal.getsignal(number))
         signal.signal(number, on_stop_signal)
     try:

@@ -1,12 +1,13 @@
-"""The warnings of a process about each ``table_of`` that may be wrong."""
+"""Refuses a ``table_of`` that retention would make wrong, and warns of one that may be wrong."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from logeion.client.admin.retention import Retention
 from logeion.client.positions import TopicPartition
 
+from ..errors import StreamsError
 from ..processor import Processor
 from ..task.changelogs import format_state_reset_hint
 from ..task.inputs import Fetched
@@ -25,7 +26,10 @@ def table_source_topics(processor: Processor) -> list[str]:
 
 
 class TableWarnings:
-    """``retentions`` has each of the ``table_source_topics``. Each warning comes once for a topic."""
+    """``retentions`` has each of the ``table_source_topics``. Each warning comes once for a topic.
+
+    Raises StreamsError for a table that is ``everywhere``, as ``require_whole_topics`` does.
+    """
 
     def __init__(self, processor: Processor, retentions: Mapping[str, Retention | None]) -> None:
         self.watches: dict[TopicPartition, TombstoneWatch] = {}
@@ -33,9 +37,19 @@ class TableWarnings:
         self._retentions = retentions
         self._everywhere = [lookup.topic.name for lookup in processor.everywhere]
         self._warned: set[tuple[str, str]] = set()
-        for topic in self._everywhere:
-            if retention_can_delete_rows(retentions[topic]):
-                self._warn_of_retention(topic, "loses the rows that retention deletes, whenever it is loaded again")
+        self.require_whole_topics(self._everywhere)
+
+    def require_whole_topics(self, topics: Iterable[str]) -> None:
+        """Raises StreamsError if retention deletes records of one of these topics, from which tables are loaded."""
+        for topic in topics:
+            if retention_can_delete_rows(self._retentions[topic]):
+                raise StreamsError(
+                    f"{self._processor!r} cannot load a table of {topic}: the topic's retention deletes records, so "
+                    "the table would lack their keys",
+                    f"run `logeion topic config {topic} --set cleanup.policy=compact`, and start again; the state "
+                    "stays. To keep each record, set retention.ms=-1 and retention.bytes=-1 instead. If the topic "
+                    "must expire, copy its records to a compacted topic, and take the table of that one",
+                )
 
     def watch_partition(self, tp: TopicPartition, span: Span, offset: int, complete_ms: int | None) -> None:
         """Begins to follow a partition, if it is a table's. ``complete_ms`` is None if the table is empty."""
@@ -45,7 +59,11 @@ class TableWarnings:
         self.watches[tp].on_end_offset(span.end, wall_clock_ms())
         retention = self._retentions[tp.topic]
         if complete_ms is None and span.start > 0 and (retention is None or retention_can_delete_rows(retention)):
-            self._warn_of_retention(tp.topic, "may lack rows: retention or a trim has deleted the oldest records")
+            self._warn_once(
+                tp.topic,
+                "may lack rows: retention or a trim has deleted the oldest records. To keep each key: "
+                f"logeion topic config {tp.topic} --set cleanup.policy=compact",
+            )
 
     def warn_of_missed_tombstones(self, tp: TopicPartition, fetched: Fetched) -> None:
         """Takes the news of a partition that is in ``watches``."""
@@ -61,9 +79,6 @@ class TableWarnings:
                 "may keep deleted keys: it was behind for longer than the topic's delete.retention.ms, and compaction "
                 f"may have dropped tombstones. Set that above your longest pause. For an exact table, {cure}",
             )
-
-    def _warn_of_retention(self, topic: str, text: str) -> None:
-        self._warn_once(topic, f"{text}. To keep each key: logeion topic config {topic} --set cleanup.policy=compact")
 
     def _warn_once(self, topic: str, text: str) -> None:
         if (topic, text) not in self._warned:

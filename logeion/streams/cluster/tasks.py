@@ -13,7 +13,7 @@ from ..errors import StreamsError
 from ..machine import Machine
 from ..processor import Processor
 from ..state.stored_schemas import Schemas, Unframe
-from ..task.changelogs import format_state_reset_hint, load_checkpoint
+from ..task.changelogs import format_state_reset_hint, load_checkpoint, read_checkpoint
 from ..task.checkpoint import Checkpoint
 from ..task.inputs import Fetched
 from ..task.table_gaps import TombstoneWatch
@@ -58,6 +58,16 @@ class OwnedTask:
         """Whether the first commit of a checked task will store other types."""
         return bool(self._schemas.changed)
 
+    @property
+    def inputs_of_new_tables(self) -> list[str]:
+        """Of a checked task: the topics from which it must load a ``table_of`` that it has not had before."""
+        return [
+            name
+            for name, source in self._processor.sources.items()
+            for each in (source, *source.routes.values())
+            if each.is_table and any(table.name not in self._stored_states for table in each.dependent_state_stores)
+        ]
+
     def sampling_start_offset(self, topic: str) -> int:
         """Of a started task: where it first began in this input, or went on after a reset."""
         return self._checkpoint.sampled_from[topic]
@@ -93,6 +103,7 @@ class OwnedTask:
 
     def _validate_restored_state(self) -> Iterator[None]:
         processor = self._processor
+        self._stored_states = set(read_checkpoint(processor, self.copy.store).shapes)
         self._checkpoint = checkpoint = load_checkpoint(processor, self.copy.store)
         for tp, span in self.copy.spans.items():
             if span.end < checkpoint.written.get(tp.topic, 0):

@@ -31,19 +31,24 @@ def format_state_reset_hint(processor: Processor) -> str:
     return f"give the processor a new name, or delete its topics {', '.join(topics)}; it then begins anew"
 
 
-def load_checkpoint(processor: Processor, store: Store) -> Checkpoint:
-    """The checkpoint in a restored store. Raises StreamsError if the processor does not fit its state."""
+def read_checkpoint(processor: Processor, store: Store) -> Checkpoint:
+    """The checkpoint in a restored store, as it was committed. Raises StreamsError."""
     stored = store.get(processor.checkpoints, CHECKPOINT_KEY)[0]
     if stored is None and any(store.read_page(topic, b"") for topic in processor.changelogs):
         raise StreamsError(
             f"{processor!r} has state, but {processor.checkpoints} was emptied", format_state_reset_hint(processor)
         )
     try:
-        found = Checkpoint(processor.first_input) if stored is None else msgspec.json.decode(stored, type=Checkpoint)
+        return Checkpoint(processor.first_input) if stored is None else msgspec.json.decode(stored, type=Checkpoint)
     except ValueError as cause:
         raise StreamsError(
             f"{processor.checkpoints} has no checkpoint: {cause}", format_state_reset_hint(processor)
         ) from cause
+
+
+def load_checkpoint(processor: Processor, store: Store) -> Checkpoint:
+    """The checkpoint from which this version goes on. Raises StreamsError if the processor does not fit its state."""
+    found = read_checkpoint(processor, store)
     if found.first_input != processor.first_input:
         # Members that subscribe to different topics would each get all tasks.
         raise StreamsError(
@@ -52,7 +57,7 @@ def load_checkpoint(processor: Processor, store: Store) -> Checkpoint:
         )
     apply_input_changes(processor, found, format_state_reset_hint(processor))
     for state in processor.states:
-        if (before := found.shapes.setdefault(state.name, state.shape)) != state.shape:
+        if not state.fits_shape(before := found.shapes.setdefault(state.name, state.shape)):
             raise StreamsError(
                 f"{state.name!r} of {processor!r} was {before}, and is now {state.shape}",
                 f"change it back, or give {state.name!r} a new name; it then begins empty",

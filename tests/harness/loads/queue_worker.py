@@ -102,7 +102,7 @@ async def work_in_tasks(options: dict[str, Any], history: History, told: Told) -
 
     async with (
         logeion.aio.connect(options["bootstrap"]) as client,
-        client.queue(options["topic"], group=options["group"], max_jobs=MAX_JOBS) as queue,
+        client.queue(options["topic"], group=options["group"], max_jobs=MAX_JOBS, safe=False) as queue,
         asyncio.TaskGroup() as tasks,
     ):
         while not told.stop.is_set():
@@ -122,7 +122,7 @@ def work_in_threads(options: dict[str, Any], history: History, told: Told) -> No
 
     with (
         logeion.connect(options["bootstrap"]) as client,
-        client.queue(options["topic"], group=options["group"], max_jobs=MAX_JOBS) as queue,
+        client.queue(options["topic"], group=options["group"], max_jobs=MAX_JOBS, safe=False) as queue,
         ThreadPoolExecutor(THREADS) as pool,
     ):
         loops = [pool.submit(queue.run, do) for _ in range(THREADS)]

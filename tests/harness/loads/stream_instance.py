@@ -100,7 +100,7 @@ def shop(
         task.send(windows, [window.start_ms, window.end_ms, window.value], window.key)
 
     late = Topic(f"{name}-late", key=str, value=Order)
-    for kind in streams.Tumbling(1000, grace=300), streams.Hopping(2000, 500), streams.Session(700, grace=200):
+    for kind in streams.Tumbling(1000, grace=300), streams.Hopping(2000, 500, 0), streams.Session(700, grace=200):
         window = processor.window(type(kind).__name__, ORDERS, kind, start=0, to=closed, late=late, merge=int.__add__)
         window(lambda total, order: total + order.amount)
 
