@@ -20,16 +20,18 @@ from bench.harness.systems import SYSTEMS
 from bench.loads.by_key import AT_ONCE, WAIT_S, WAYS
 from tests.harness.tools import ROOT
 
-TOPIC, PARTITIONS, KEYS, VALUE_BYTES = "by-key", 6, 10_000, 100
-# How long one handler in 200 takes, and of how many records one is bad. The recipe has no way to handle those.
-LOADS = {"uniform": (WAIT_S, 0), "slow": (1.0, 0), "bad": (WAIT_S, 1000)}
+TOPIC, OUTPUT, PARTITIONS, KEYS, VALUE_BYTES = "by-key", "output", 6, 10_000, 100
+# How long one handler in 200 takes, of how many records one is bad, and the topic of each one's output.
+# The recipe has no way to handle bad records.
+LOADS = {"uniform": (WAIT_S, 0, ""), "slow": (1.0, 0, ""), "bad": (WAIT_S, 1000, ""), "sending": (WAIT_S, 0, OUTPUT)}
 
 
 def fill(bootstrap: str, count: int) -> None:
     newest: dict[int, int] = {}
     with logeion.connect(bootstrap) as client:
         client.admin.create_topic(TOPIC, partitions=PARTITIONS)
-        with client.producer(raise_on_failure=True, batch_size=16_384) as producer:
+        client.admin.create_topic(OUTPUT, partitions=PARTITIONS)
+        with client.producer(batch_size=16_384) as producer:
             for number, key in enumerate(random.Random(1).choices(range(KEYS), k=count)):
                 start = b'{"id":%d,"after":%d,"note":"' % (number, newest.get(key, -1))
                 producer.send(TOPIC, start.ljust(VALUE_BYTES - 2, b"x") + b'"}', key=b"user-%d" % key)
@@ -39,10 +41,10 @@ def fill(bootstrap: str, count: int) -> None:
 def measure(way: str, bootstrap: str, seconds: float) -> Figures:
     """Fails if a record begins before the previous one of its key has ended."""
     figures = {}
-    for load, (slow_s, bad_every) in LOADS.items():
+    for load, (slow_s, bad_every, output) in LOADS.items():
         if bad_every and way == "recipe":
             continue
-        arguments = way, bootstrap, TOPIC, slow_s, bad_every, seconds
+        arguments = way, bootstrap, TOPIC, slow_s, bad_every, output, seconds
         command = [sys.executable, "-m", "bench.loads.by_key", *map(str, arguments)]
         environment = os.environ | {"LOGEION_BUILD": "plain"}
         with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, cwd=ROOT) as consumer:

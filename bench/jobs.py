@@ -31,7 +31,7 @@ PLAIN = """
 import os, logeion
 name = os.environ["LOGEION_JOB"]
 with logeion.connect() as client, client.producer() as producer:
-    for record in client.consume(name, group=name, auto_offset_reset="earliest"):
+    for record in client.consume(name, group=name):
         producer.send(f"{name}-out", record.value)
 """
 PROCESSOR = f"""
@@ -56,7 +56,7 @@ def measure(folder: Path, bootstrap: str, name: str, kills: int, keys: int) -> l
     with logeion.connect(bootstrap) as client, client.producer(linger_ms=0) as producer:
         for topic in (name, f"{name}-out"):
             client.admin.create_topic(topic, partitions=PARTITIONS)
-        copies = client.consume(f"{name}-out", auto_offset_reset="earliest", isolation_level="read_committed")
+        copies = client.consume(f"{name}-out", auto_offset_reset="earliest")
         done = threading.Event()
 
         def load() -> None:

@@ -3,7 +3,7 @@
 rates: the jobs a second that 1, 16 and 100 workers accept from one partition, whose batches hold 100 jobs of 100 bytes.
 A worker takes 1 job at a time, as our client does, or 500, as Kafka's clients do. Both brokers run throughout and take
 turns. The same load warms them first: Kafka for --warm-seconds, Logeion for one second. The workers are those of
-bench/loads/queue_go; a last case has one worker of our blocking client.
+bench/loads/queue_go; the last cases have one worker of our blocking client, and one that sends a record for each job.
 With `os` neither broker syncs,
 which is Kafka's default. With `ack` both sync each acknowledgement, which is Logeion's default.
 
@@ -43,13 +43,13 @@ PARTS = ("rates", "kills", "memory")
 # By the flush: Logeion, and the Kafka with the same durability.
 PAIRS = {"os": ("logeion-os", "kafka"), "ack": ("logeion-ack", "kafka-sync")}
 PATIENCE_S = 60.0
-OUR_CLIENT = "our client, once"
+OUR_CLIENT = {"our client, once": False, "our client with a send, once": True}
 RATIO_MIN, HANDOVER_MAX_MS, GROWTH_MAX = 0.8, 1000.0, 1.1
 # A worker that takes one job, and never ends it.
 HOLDER = """
 import sys, logeion
 with logeion.connect(sys.argv[1]) as client:
-    print(client.queue(sys.argv[2], group=sys.argv[2]).poll(None).offset, flush=True)
+    print(client.queue(sys.argv[2], group=sys.argv[2], safe=False).poll(None).offset, flush=True)
     sys.stdin.read()
 """
 
@@ -96,15 +96,18 @@ def rates(brokers: dict[str, Peer], options: argparse.Namespace) -> Iterator[tup
             found = rate(peer, workers, take, options.backlog, options.seconds)
             print(f"{system}, {workers} workers take {take}: {found:.0f} jobs a second", file=sys.stderr, flush=True)
             yield f"{workers} workers take {take}", system, found
-    for system, peer in brokers.items():
-        yield OUR_CLIENT, system, rate_of_our_client(peer, options.seconds)
+    for (case, sends), (system, peer) in itertools.product(OUR_CLIENT.items(), brokers.items()):
+        yield case, system, rate_of_our_client(peer, options.seconds, sends=sends)
 
 
-def rate_of_our_client(peer: Peer, seconds: float) -> float:
-    with logeion.connect(peer.bootstrap) as client:
-        began = 0.0
-        for done, job in enumerate(client.queue(TOPIC, group="ours")):
+def rate_of_our_client(peer: Peer, seconds: float, *, sends: bool) -> float:
+    with logeion.connect(peer.bootstrap) as client, client.producer() as producer:
+        began, group = 0.0, f"ours-{uuid.uuid4().hex[:8]}"
+        client.admin.create_topic(group, partitions=1)
+        for done, job in enumerate(client.queue(TOPIC, group=group)):
             with job:
+                if sends:
+                    producer.send(group, job.value)
                 began = began or time.monotonic()
             if (spent_s := time.monotonic() - began) >= seconds:
                 return done / spent_s
@@ -115,7 +118,7 @@ def handovers_ms(peer: Peer, kills: int) -> Iterator[float]:
     name = "kills"
     with logeion.connect(peer.bootstrap) as client, client.producer() as producer:
         client.admin.create_topic(name, partitions=1)
-        queue = client.queue(name, group=name)
+        queue = client.queue(name, group=name, safe=False)  # a retry's delay would hide the time
         for _ in range(kills):
             producer.send(name, b"job")
             command = [sys.executable, "-c", HOLDER, peer.bootstrap, name]
@@ -162,7 +165,7 @@ def print_rates(found: dict[str, dict[str, list[float]]], flushes: list[str]) ->
 def misses(result: dict[str, Any]) -> Iterator[str]:
     for (case, measured), (ours, theirs) in itertools.product(result["rates"].items(), PAIRS.values()):
         found = report.ratio(report.median(measured[ours]), report.median(measured[theirs]))
-        if case != OUR_CLIENT and found is not None and found < RATIO_MIN:
+        if case not in OUR_CLIENT and found is not None and found < RATIO_MIN:
             yield f"{case}: {ours} has {found:.2f} of the rate of {theirs}"
     if (longest := max(result["kills"].get("logeion-ack", [0.0]))) > HANDOVER_MAX_MS:
         yield f"a killed worker's job took {longest:.0f} ms"

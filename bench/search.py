@@ -22,7 +22,7 @@ RARE = 1000
 def fill(bootstrap: str, topic: str, count: int) -> None:
     with logeion.connect(bootstrap) as client:
         client.admin.create_topic(topic, partitions=4)
-        with client.producer(raise_on_failure=True) as producer:
+        with client.producer() as producer:
             for n in range(count):
                 city = b"Bonn" if n % RARE else b"Kiel"
                 value = b'{"order": %d, "city": "%b", "note": "%b"}' % (n, city, b"%012d" % n * 4)

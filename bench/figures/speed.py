@@ -128,7 +128,12 @@ HEADLINE = [
     *(figure for figure in MAIN if figure.step == "start"),
     *fault_pauses("confluent-kafka"),
 ]
-BY_KEY_LOADS = {"uniform": "all alike", "slow": "one in 200 takes 1 s", "bad": "`safe=True`, one in 1,000 is bad"}
+BY_KEY_LOADS = {
+    "uniform": "all alike",
+    "slow": "one in 200 takes 1 s",
+    "bad": "one in 1,000 is bad",
+    "sending": "each sends a record",
+}
 DEFAULTS = {system: SYSTEMS[system] for system in ("plain-ack", "logeion-ack", "kafka")}
 FIGURES = [
     *at_rates("ordinary-1", 2000, 10000),

@@ -1,7 +1,8 @@
-"""One consumer of bench/by_key.py: `python -m bench.loads.by_key WAY BOOTSTRAP TOPIC SLOW_S BAD_EVERY SECONDS`.
+"""One consumer of bench/by_key.py: `python -m bench.loads.by_key WAY BOOTSTRAP TOPIC SLOW_S BAD_EVERY OUTPUT SECONDS`.
 
 It prints its figures as JSON after that many seconds of handling, and goes on until it is killed. Unless
-BAD_EVERY is 0, the consumer has ``safe=True``, and each call for one record in that many fails.
+BAD_EVERY is 0, each call for one record in that many fails. Unless OUTPUT is empty, each call sends one
+record there, and does not wait for it.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import sys
 import threading
 import time
 import uuid
+from collections.abc import Callable
 from typing import Any
 
 import logeion
@@ -27,8 +29,9 @@ BATCHES_MAX = 20
 class Work:
     """The handlers. A record's value has its own number, and that of its key's previous record."""
 
-    def __init__(self, slow_s: float, bad_every: int) -> None:
-        self.slow_s, self.bad_every = slow_s, bad_every
+    def __init__(self, slow_s: float, bad_every: int, output: str) -> None:
+        self.slow_s, self.bad_every, self.output = slow_s, bad_every, output
+        self.send: Callable[[str, bytes], object] | None = None
         self.failed: set[int] = set()
         self.begun = threading.Event()
         self.finished: set[int] = set()
@@ -46,7 +49,14 @@ class Work:
         if self.bad_every and number % self.bad_every == self.bad_every // 2:
             self.failed.add(number)
             raise ValueError(f"record {number} is bad")
+        if self.send is not None:
+            self.send(self.output, b"%100d" % number)
         self.finished.add(number)
+
+    async def prepare_sends(self, client: Any) -> None:
+        if self.output:
+            await (producer := client.producer()).prepare(self.output)
+            self.send = producer.send_nowait
 
     async def handle(self, record: Any) -> None:
         await asyncio.sleep(self.begin(record.value))
@@ -66,11 +76,13 @@ class Work:
 
 async def run_tasks(work: Work, bootstrap: str, topic: Any, **settings: Any) -> None:
     async with logeion.aio.connect(bootstrap) as client, client.consume(topic, **settings) as records:
+        await work.prepare_sends(client)
         await records.run(work.handle, concurrency=AT_ONCE)
 
 
 def run_threads(work: Work, bootstrap: str, topic: Any, **settings: Any) -> None:
     with logeion.connect(bootstrap) as client, client.consume(topic, **settings) as records:
+        work.send = client.producer().send if work.output else None
         records.run(work.handle_blocking, concurrency=AT_ONCE)
 
 
@@ -101,6 +113,7 @@ async def follow_recipe(work: Work, bootstrap: str, topic: Any, **settings: Any)
         client.consume(topic, **settings) as records,
         asyncio.TaskGroup() as tasks,
     ):
+        await work.prepare_sends(client)
         tasks.create_task(commit_in_order())
         async for batch in records.batches():
             handlers = []
@@ -113,11 +126,11 @@ async def follow_recipe(work: Work, bootstrap: str, topic: Any, **settings: Any)
 WAYS: dict[str, Any] = {"run-tasks": run_tasks, "run-threads": run_threads, "recipe": follow_recipe}
 
 
-def main(way: str, bootstrap: str, name: str, slow_s: str, bad_every: str, seconds: str) -> None:
-    work, topic = Work(float(slow_s), int(bad_every)), logeion.Topic(name, key=str, value=dict)
+def main(way: str, bootstrap: str, name: str, slow_s: str, bad_every: str, output: str, seconds: str) -> None:
+    work, topic = Work(float(slow_s), int(bad_every), output), logeion.Topic(name, key=str, value=dict)
     threading.Thread(target=work.report, args=(float(seconds),), daemon=True).start()
     logging.getLogger("logeion.client").addHandler(logging.FileHandler(os.devnull))
-    settings = {"group": uuid.uuid4().hex, "auto_offset_reset": "earliest", "safe": work.bad_every > 0}
+    settings = {"group": uuid.uuid4().hex}
     if coroutine := WAYS[way](work, bootstrap, topic, **settings):
         asyncio.run(coroutine)
 

@@ -40,7 +40,9 @@ def logeion(job: Job) -> None:
     events = Topic(job.source, key=str, value=bytes if job.kind == "keys" else event)
     results, processor = Topic(job.name, key=str, value=int), streams.Processor(job.name, idle=None)
     if job.kind == "window":
-        processor.window("minutes", events, streams.Tumbling(WINDOW_MS), start=0, to=results)(lambda n, _: n + 1)
+        processor.window("minutes", events, streams.Tumbling(WINDOW_MS, grace=0), start=0, to=results)(
+            lambda n, _: n + 1
+        )
     else:
         counts, least = processor.table("counts", key=str, value=int), 2 if job.kind == "keys" else 1
 

@@ -71,7 +71,7 @@ def run_ours(bootstrap: str) -> None:
     client = logeion.connect(bootstrap)
 
     def consume() -> None:
-        for record in client.consume(READ, group="logeion"):
+        for record in client.consume(READ, group="logeion", auto_offset_reset="latest"):
             report("consumer", record.partition, float(record.value))
 
     def on_acknowledged(sent: float, stored: logeion.RecordMetadata) -> None:

@@ -128,6 +128,13 @@ SHAPES = {
     "queue": Shape("a queue's worker", "work", 200, JOBS, peers=()),
     "queue-500": Shape("a queue's worker, 500 jobs at a time", "work", 4000, JOBS, (CONFLUENT,), max_jobs=500),
     "relay": Shape("read and send", "relay", 12_000, peers=()),
+    "relay-run": Shape(
+        "`run`, and a send for each record", "relay_in_handlers", 12_000, peers=(), figures=(CPU, TOTAL)
+    ),
+    "relay-queue": Shape("a queue's worker, and a send for each job", "relay_jobs", 200, JOBS, (), (CPU, TOTAL)),
+    "relay-queue-500": Shape(
+        "a send for each job, 500 at a time", "relay_jobs", 4000, JOBS, (), (CPU, TOTAL), max_jobs=500
+    ),
     "relay-traced": Shape("read and send, 1 % traced", "relay", 4000, peers=(), traced=0.01),
     "idle-partition": Shape(
         "a backlog beside an idle partition",

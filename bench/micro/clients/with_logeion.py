@@ -91,7 +91,7 @@ def send_and_wait(run: Run) -> None:
         run.measure_threads(send_share)
 
 
-def work(run: Run) -> int:
+def work(run: Run, producer: logeion.Producer | None = None) -> int:
     total, shape = 0, run.shape
     run.start()
     with logeion.connect(run.bootstrap) as client:
@@ -100,7 +100,11 @@ def work(run: Run) -> int:
         ):
             with job:
                 total += len(job.key) * len(job.value)
+                if producer is not None:
+                    producer.send(OUTPUT, job.value, job.key)
         job.accept().result()
+        if producer is not None:
+            producer.flush()
         run.stop()
     return total
 
@@ -113,6 +117,26 @@ def relay(run: Run) -> int:
             total += len(record.key) * len(record.value)
         producer.flush()
     return total
+
+
+def relay_jobs(run: Run) -> int:
+    with connected_producer(run) as producer:
+        return work(run, producer)
+
+
+def relay_in_handlers(run: Run) -> int:
+    sizes = []
+
+    def handle(record: logeion.Record[bytes, bytes]) -> None:
+        producer.send(OUTPUT, record.value, record.key)
+        sizes.append(len(record.key) * len(record.value))
+        if len(sizes) == run.shape.records:
+            consumer.stop()
+
+    with connected_producer(run) as producer, measured_consumer(run) as consumer:
+        consumer.run(handle, concurrency=32)
+        producer.flush()
+    return sum(sizes)
 
 
 @contextlib.contextmanager
