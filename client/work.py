@@ -91,6 +91,16 @@ class Send(Protocol):
         """The record's failure, and its index there. None if it has succeeded."""
 
 
+class Stride(Protocol):
+    """Steps of a loop whose offsets one number tells."""
+
+    def mark(self) -> int | None:
+        """The number for a send of the caller. None if the caller is outside the stride."""
+
+    def offsets_at(self, mark: int) -> Any:
+        """``Hold.before`` of a send with this number."""
+
+
 class Hold(msgspec.Struct, eq=False):
     """One send, which keeps one work from being finished. The producer calls it once the send is done."""
 
@@ -114,6 +124,10 @@ class Hold(msgspec.Struct, eq=False):
         work.pending.discard(self)
         if work.waiters:
             work.tell_waiters(self)
+
+    def offsets(self) -> Any:
+        """How far a loop may commit while this hold is pending, or has failed."""
+        return self.before
 
     @property
     def is_looked_at(self) -> bool:
@@ -150,6 +164,10 @@ class Work:
         """Notes a new send. None if the work need not wait for it."""
         self.pending.add(hold := Hold(self, sender, send, is_own))
         return hold
+
+    def begin_stride(self, first: Hold) -> Stride | None:
+        """Lets the caller's sends after this one share a hold. None if each needs its own."""
+        return None
 
     def tell_waiters(self, done: Hold) -> None:
         for callback, left in self.waiters.copy().items():
@@ -217,6 +235,8 @@ def hold_send(sender: Sender, send: Send | None = None) -> list[Hold]:
     for work in works.get():
         if work.is_open and (hold := work.hold(sender, send, True)) is not None:
             holds.append(hold)
+        elif not work.answers:  # a closed loop: the caller's later sends need not come here
+            works.set(tuple(other for other in works.get() if other.answers))
     if not holds:
         for reference in loops.copy():
             if (loop := reference()) is not None and (hold := loop.hold(sender, send, False)) is not None:

@@ -40,7 +40,7 @@ from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..registry.registered import UnregisteredError
 from ..settings import StandaloneProducerSettings, validate_settings
 from ..topics import Topic
-from ..work import Failure, caller_id, hold_send, loops, works
+from ..work import Failure, Hold, caller_id, hold_send, loops, works
 from .background import (
     Background,
     exit_flush_timeout_s,
@@ -50,6 +50,7 @@ from .background import (
     unregister_client,
 )
 from .consumer import Consumer
+from .shared_hold import SharedHold
 from .waiting import wait_interruptibly
 
 K = TypeVar("K")
@@ -86,6 +87,7 @@ class SendFuture(msgspec.Struct, eq=False):
     _index: int = -1
     _failure: Failure | None = None  # of a record that is in no batch
     _waiting: list[_Notify] | None = None  # until the record is in a batch
+    _mark: int = -1  # for a shared hold
     is_watched: bool = False
     """Internal: whether the record has an errback."""
 
@@ -288,6 +290,8 @@ class Producer:
         self.maker: int = caller_id()
         """Internal: the thread or task that has made the producer."""
         self._is_hurried = False
+        self._open_hold: SharedHold | None = None  # takes a loop's sends until the stage is next emptied
+        self._shared_holds: deque[SharedHold] = deque()  # those that do not follow their batches yet
         self._ending = 0  # the number of the last transaction whose commit or abort has begun
         self._stage: deque[Staged] = deque()
         self._staged_bytes = 0
@@ -425,14 +429,20 @@ class Producer:
                     raise ClosedError("the producer was closed")
                 if self._staged_bytes and self._staged_bytes + size > self._stage_limit:
                     self._wait_for_stage_space(size)
+                shared, mark = self._open_hold, None
                 if transaction is not None:
                     transaction.check_can_send(number)
                     if number == self._ending:
                         raise TransactionStateError("the transaction is ending", "finish each send before the commit")
-                elif loops or works.get():
+                elif (shared is None or (mark := shared.stride.mark()) is None) and (loops or works.get()):
                     holds += hold_send(self, future)
                     future._waiting = holds if future._waiting is None else future._waiting + holds
+                    if self._scheduled and len(holds) == 1:
+                        self._share_hold_after(holds[0])
                 self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
+                if mark is not None and shared is not None:
+                    future._mark = mark
+                    shared.sends.append(future)
                 self._staged_bytes += size
                 self._staged += 1
                 if not self._scheduled:
@@ -446,9 +456,15 @@ class Producer:
             raise
         return future
 
+    def _share_hold_after(self, first: Hold) -> None:
+        if (stride := first.work.begin_stride(first)) is not None:
+            self._open_hold = shared = SharedHold(first.work, self, None, True, stride=stride)
+            self._shared_holds.append(shared)
+            first.work.pending.add(shared)
+
     def hurry(self) -> None:
         """Internal: ends the linger of the records so far."""
-        self._is_hurried = True
+        self._is_hurried, self._open_hold = True, None
         self._wake_loop()
 
     def _wake_loop(self) -> None:
@@ -684,6 +700,7 @@ class Producer:
         """Moves staged records to the core producer. Returns False if its buffer has no room for the next one."""
         place, stage, places_many = self._core.place, self._stage, self._core.places_many
         freed, fits = 0, True
+        self._open_hold = None
         while stage:
             future, topic, value, key, headers, partition, stamp, size = stage[0]
             try:
@@ -716,7 +733,19 @@ class Producer:
             self._scheduled = bool(stage)
             if freed:
                 self._room.notify_all()
+        if self._shared_holds:
+            self._follow_shared_holds()
         return fits
+
+    def _follow_shared_holds(self) -> None:
+        holds, ready = self._shared_holds, []
+        with self._lock:  # no send is between the stage and its hold
+            while holds and not holds[0].is_staged:
+                ready.append(holds.popleft())
+            if not holds:
+                self._open_hold = None
+        for hold in ready:
+            hold.follow_batches()
 
     async def _drain_when_buffer_frees(self) -> None:
         try:
@@ -768,6 +797,7 @@ class Producer:
         while self._stage:
             self._refuse(self._stage.popleft(), error)
         self._attach_callbacks()
+        self._follow_shared_holds()
 
     def _refuse(self, staged: Staged, error: BaseException) -> None:
         future, topic, value, key, _, partition, stamp, _ = staged

@@ -3,14 +3,39 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from ..errors import DeadlineError
-from ..work import Hold, LoopWork, Send, Sender, call_soon
+from ..positions import Position
+from ..work import Hold, LoopWork, Send, Sender, Stride, call_soon, works
 from .consumer import Consumer
 from .handout import Ends, Handout
 from .life import Life
+
+
+class _Stride:
+    """The records of one partition that a loop takes in a row, or one batch of several. A mark is an offset."""
+
+    __slots__ = ("_first", "_first_mark", "_in_use", "_positions", "_progress", "_work", "_works")
+
+    def __init__(
+        self, work: Unfinished, handout: Handout[Any, Any], positions: Sequence[Position], first: Ends
+    ) -> None:
+        self._work, self._works, self._first = work, works.get(), first
+        self._in_use, self._positions, self._progress = handout.in_use, set(positions), positions[0].progress
+        self._first_mark = self._progress.finished if len(positions) > 1 else None
+
+    def mark(self) -> int | None:
+        if works.get() is not self._works or self._in_use != self._positions or not self._work.is_open:
+            return None
+        mark = self._progress.finished
+        return mark if self._progress.handed > mark and self._first_mark in (None, mark) else None
+
+    def offsets_at(self, mark: int) -> Ends:
+        if self._first_mark is not None:
+            return self._first
+        return {tp: max(offset, mark) for tp, offset in self._first.items()}
 
 
 class Unfinished(LoopWork):
@@ -36,6 +61,14 @@ class Unfinished(LoopWork):
                 return None
         self.pending.add(hold := Hold(self, sender, send, is_own, before))
         return hold
+
+    def begin_stride(self, first: Hold) -> Stride | None:
+        handout, positions = self._handout, (*self._handout.in_use,)
+        if works.get() != (self,) or handout.is_reserved or first.before is None:
+            return None
+        if first.before.keys() != {position.tp for position in positions}:
+            return None
+        return _Stride(self, handout, positions, first.before)
 
     def is_to_blame(self, hold: Hold) -> bool:
         """The handlers of ``run`` answer for their own sends, and no other send may end it."""
@@ -91,9 +124,9 @@ class Unfinished(LoopWork):
     def _lowest_offsets(self, holds: Iterable[Hold]) -> Ends:
         found: Ends = {}
         for hold in holds:
-            if hold.before is None:
+            if (offsets := hold.offsets()) is None:
                 return {at.tp: at.progress.first_uncommitted for at in self._consumer.positions}
-            for tp, offset in hold.before.items():
+            for tp, offset in offsets.items():
                 if offset < found.get(tp, offset + 1):
                     found[tp] = offset
         return found

@@ -29,6 +29,11 @@ V = TypeVar("V")
 Run = Callable[[Coroutine[Any, Any, None], float | None], None]
 
 
+# In place of the work of a job that has nothing left to wait for.
+_ENDED = Work()
+_ENDED.dismiss()
+
+
 class Home(NamedTuple):
     """Where the jobs of a queue report to. Only the blocking client has ``run``."""
 
@@ -109,7 +114,7 @@ class Job(Generic[K, V]):
         self._span: telemetry.Span | None = None
         self._failure = ""  # the type of the exception that has left ``with job:``
         self._work: Work | None = None  # of its ``with``
-        self._works: list[Work] = []  # all whose sends count for it
+        self._works: tuple[Work, ...] = ()  # all whose sends count for it
         self._outer_works: tuple[Work, ...] = ()
         self._send_error: BaseException | None = None
         if (tracer := telemetry.tracer) is not None:
@@ -152,8 +157,7 @@ class Job(Generic[K, V]):
         self._lock.entered = True
         if self._work is None:
             self._work, self._outer_works = Work(), works.get()
-            self._works = self._home.sends.take_steps(self._lock)
-            self._works.append(self._work)
+            self._works = (*self._home.sends.take_steps(self._lock), self._work)
         works.set((self._work,))
         if self._span is not None:
             self._span.enter()
@@ -183,7 +187,7 @@ class Job(Generic[K, V]):
             raise ClientError(f"{self._lock}: the job is already {DONE[earlier]}", "end each job once")
         if self._work is None:
             self._end_span()
-            self._works += home.sends.take_steps(self._lock)
+            self._works += tuple(home.sends.take_steps(self._lock))
         elif outcome == ACK_ACCEPT:
             self._work.is_open = False
         else:
@@ -193,6 +197,8 @@ class Job(Generic[K, V]):
                 self._call_on_loop(self._wait_for_sends)
                 break
         else:
+            if self._work is not None:
+                self._work, self._works = _ENDED, ()  # freed now, they cause no collection of garbage
             self._call_on_loop(partial(self._report_outcome, outcome, reason, clock.now()))
         return Receipt(self)
 
