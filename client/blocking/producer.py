@@ -291,7 +291,7 @@ class Producer:
         """Internal: the thread or task that has made the producer."""
         self._is_hurried = False
         self._open_hold: SharedHold | None = None  # takes a loop's sends until the stage is next emptied
-        self._shared_holds: deque[SharedHold] = deque()  # those that do not follow their batches yet
+        self._shared_holds: list[SharedHold] = []  # those that do not follow their batches yet
         self._ending = 0  # the number of the last transaction whose commit or abort has begun
         self._stage: deque[Staged] = deque()
         self._staged_bytes = 0
@@ -458,9 +458,9 @@ class Producer:
 
     def _share_hold_after(self, first: Hold) -> None:
         if (stride := first.work.begin_stride(first)) is not None:
-            self._open_hold = shared = SharedHold(first.work, self, None, True, stride=stride)
-            self._shared_holds.append(shared)
+            self._shared_holds.append(shared := SharedHold(first.work, self, None, True, stride=stride))
             first.work.pending.add(shared)
+            self._open_hold = shared  # last, because a signal's handler may raise at any point
 
     def hurry(self) -> None:
         """Internal: ends the linger of the records so far."""
@@ -700,7 +700,6 @@ class Producer:
         """Moves staged records to the core producer. Returns False if its buffer has no room for the next one."""
         place, stage, places_many = self._core.place, self._stage, self._core.places_many
         freed, fits = 0, True
-        self._open_hold = None
         while stage:
             future, topic, value, key, headers, partition, stamp, size = stage[0]
             try:
@@ -733,19 +732,15 @@ class Producer:
             self._scheduled = bool(stage)
             if freed:
                 self._room.notify_all()
-        if self._shared_holds:
-            self._follow_shared_holds()
+        self._follow_shared_holds()
         return fits
 
     def _follow_shared_holds(self) -> None:
-        holds, ready = self._shared_holds, []
-        with self._lock:  # no send is between the stage and its hold
-            while holds and not holds[0].is_staged:
-                ready.append(holds.popleft())
-            if not holds:
-                self._open_hold = None
-        for hold in ready:
-            hold.follow_batches()
+        if self._shared_holds:
+            with self._lock:  # no send is between the stage and its hold
+                holds, self._shared_holds, self._open_hold = self._shared_holds, [], None
+            for hold in holds:
+                hold.follow_batches()
 
     async def _drain_when_buffer_frees(self) -> None:
         try:
@@ -800,6 +795,7 @@ class Producer:
         self._follow_shared_holds()
 
     def _refuse(self, staged: Staged, error: BaseException) -> None:
+        self._follow_shared_holds()  # a loop learns of the failure at once
         future, topic, value, key, _, partition, stamp, _ = staged
         future.refused(self._failures.add(topic, error, 1, [name_record(topic, partition, key, value, stamp)]))
 

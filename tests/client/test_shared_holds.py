@@ -10,15 +10,24 @@ import uuid
 import pytest
 
 import logeion
+import logeion.testing
 from logeion.client import work
 from logeion.client.blocking import producer as blocking_producer
 from logeion.client.blocking.shared_hold import SharedHold
+from logeion.client.producer import failures
 from logeion.errors import MessageTooLargeError
 from tests.harness.polling import until
 
 PARTITIONS, EACH, WAIT_S = 3, 200, 60
-# The broker refuses the first, after the producer has cut its batch. The producer itself refuses the second.
-TOO_LARGE = {"cut": b"x" * 5000, "refused": b"x" * 30_000}
+LARGE = b"x" * 5000
+# The broker refuses the first, after the producer has cut its batch. The second gets into no batch.
+BAD = {"cut": {"value": LARGE}, "refused": {"key": b"bad"}}
+
+
+def pick_partition(key, partitions):
+    if key == b"bad":
+        raise MessageTooLargeError("no partition takes this key")
+    return int(key) % PARTITIONS
 
 
 @pytest.fixture(scope="module")
@@ -65,14 +74,14 @@ def committed(client, group):
     return [offsets.get(partition, 0) for partition in range(PARTITIONS)]
 
 
-@pytest.mark.parametrize("kind", TOO_LARGE)
+@pytest.mark.parametrize("kind", BAD)
 @pytest.mark.parametrize("batch_size", [0, 70])
 @pytest.mark.parametrize("seed", range(2))
 def test_a_commit_ends_before_the_first_failed_send(client, source, small, group, shared_sends, kind, batch_size, seed):
     chance, taken, bad_sends = random.Random(seed), [0] * PARTITIONS, []
     bad = {(chance.randrange(PARTITIONS), chance.randrange(2, EACH)) for _ in range(3)}
     expected = [EACH] * PARTITIONS
-    with client.producer(max_request_size=20_000) as producer, pytest.raises(MessageTooLargeError):
+    with client.producer(partitioner=pick_partition) as producer, pytest.raises(MessageTooLargeError):
         with client.consume(source, group=group, auto_commit_interval_ms=WAIT_S * 1000) as records:
             for step in records.batches(max_records=batch_size) if batch_size else ([record] for record in records):
                 before = taken.copy()
@@ -82,8 +91,8 @@ def test_a_commit_ends_before_the_first_failed_send(client, source, small, group
                         producer.send(small, b"fits", key=b"%d" % record.offset)
                         continue
                     # The errback of a failed send before it must not hide it.
-                    producer.send(small, TOO_LARGE["cut"]).add_errback(lambda error: None)
-                    bad_sends.append(producer.send(small, TOO_LARGE[kind]))
+                    producer.send(small, LARGE).add_errback(lambda error: None)
+                    bad_sends.append(producer.send(small, **BAD[kind]))
                     for partition in {other.partition for other in step}:
                         expected[partition] = min(expected[partition], before[partition])
                 if sum(taken) == PARTITIONS * EACH:
@@ -96,9 +105,42 @@ def test_an_errback_handles_the_failure_of_a_shared_send(client, source, small, 
     errors = []
     with client.producer() as producer, client.consume(source, group=group, until="end") as records:
         for record in records:
-            producer.send(small, TOO_LARGE["cut"] if record.offset == 50 else b"fits").add_errback(errors.append)
+            producer.send(small, LARGE if record.offset == 50 else b"fits").add_errback(errors.append)
     assert committed(client, group) == [EACH] * PARTITIONS and len(errors) == PARTITIONS
     assert sum(send.peek() is not None for send in shared_sends) == PARTITIONS
+
+
+@pytest.mark.second_tier
+def test_a_loop_raises_a_refused_send_while_a_later_one_waits_for_room(client, source, group, shared_sends):
+    with logeion.testing.broker() as far, logeion.connect(far.bootstrap) as other:
+        output = new_topic(other)
+        with other.producer(buffer_memory=80_000, partitioner=pick_partition) as producer:
+            with client.consume(source, group=group) as records:
+                loop = iter(records)
+                next(loop)
+                far.faults.error("Produce", "NOT_ENOUGH_REPLICAS")
+                producer.send(output, b"x" * 55_000)
+                for sent in ({}, {}, {}, BAD["refused"], {"value": b"x" * 10_000}):
+                    next(loop)
+                    last = producer.send(output, **sent)
+                producer.hurry()
+                until(lambda: records.subscriber._unfinished.failed, WAIT_S, "the failure")
+                with pytest.raises(MessageTooLargeError):
+                    next(loop)
+                assert last in shared_sends and producer._stage
+                far.faults.clear()
+    assert sum(committed(client, group)) == 4
+
+
+def test_errbacks_handle_all_staged_sends_that_a_close_fails(client, source, small, group, monkeypatch):
+    monkeypatch.setattr(failures, "KEPT", 10)
+    producer, errors = client.producer(), []
+    monkeypatch.setattr(producer, "_wait_for_acks", lambda timeout: None)  # as if its timeout had passed
+    with client.consume(source, group=group) as records:
+        for _ in itertools.islice(records, 100):
+            producer.send(small, b"fits").add_errback(errors.append)
+        producer.close()
+    until(lambda: len(errors) == 100, WAIT_S, "the errbacks")
 
 
 def test_the_send_of_a_job_in_a_loop_shares_no_hold(client, source, small, group):
@@ -109,7 +151,7 @@ def test_the_send_of_a_job_in_a_loop_shares_no_hold(client, source, small, group
             for _ in range(5):
                 producer.send(small, b"fits")
             with job:
-                producer.send(small, TOO_LARGE["cut"])
+                producer.send(small, LARGE)
             with pytest.raises(MessageTooLargeError):
                 job.accept().result()
         records.commit()
