@@ -218,12 +218,15 @@ class Subscriber(Generic[K, V]):
         records = block.end_with(self._iter_records(block))
         return records if telemetry.tracer is None else TracedLoop(records, self._spans, self._spans.begin_record_span)
 
+    async def _before_loop(self) -> None:
+        if self._unfinished.on_loop():
+            await self._unfinished.restart()
+
     async def _iter_records(self, block: StoppableLoop) -> AsyncGenerator[Record[K, V], None]:
         self.usable()
         crashes.register_reader(self._group, asyncio.current_task())
         async with block:
-            if self._unfinished.on_loop():
-                await self._unfinished.restart()
+            await self._before_loop()
             with self.closing:
                 while True:
                     for record in self.fetched():
@@ -249,8 +252,7 @@ class Subscriber(Generic[K, V]):
         self.usable()
         crashes.register_reader(self._group, asyncio.current_task())
         async with block:
-            if self._unfinished.on_loop():
-                await self._unfinished.restart()
+            await self._before_loop()
             with self.closing:
                 while batch := await self.next_batch(max_records, max_wait):
                     yield batch
@@ -335,8 +337,7 @@ class Subscriber(Generic[K, V]):
         check_handler(handler, may_await=True, owner="consumer")
         self._spans.end_span()
         crashes.register_reader(self._group, asyncio.current_task())
-        if self._unfinished.on_loop():
-            await self._unfinished.restart()
+        await self._before_loop()
         async with stop_task_on_sigterm(self.stop, self._abandon_handlers):
             if (error := await self._run_handlers(HandlerTasks(handler, self._group or ""), concurrency)) is not None:
                 raise error

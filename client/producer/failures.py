@@ -32,9 +32,8 @@ class Failures:
         self.raises: bool = False  # the setting ``raise_on_failure``
         self.muted: bool = False  # the producer's user reports all failures itself
         self.counted: bool = False  # a warning has counted the records that fail because the producer ends
-        self.sent_during: object = (
-            None  # ``identify_handling`` at the program's last send, if that was in an ``except``
-        )
+        # ``identify_handling`` at the program's last send, if that was in an ``except``.
+        self.sent_during: object = None
         self._known = known
         self._kept: list[Failure] = []
         self._timer: clock.Timer | None = None

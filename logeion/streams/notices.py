@@ -47,9 +47,8 @@ def _format_time(time_ms: int) -> str:
 
 
 def _format_letters_command(processor: Processor) -> str:
-    return f"logeion group letters {processor.name}" + f" --from {processor.dead_letters}" * bool(
-        processor.dead_letters
-    )
+    command = f"logeion group letters {processor.name}"
+    return f"{command} --from {processor.dead_letters}" if processor.dead_letters else command
 
 
 class Notices:
