@@ -18,6 +18,9 @@ from logeion.wire.errors import ConfigError
 LONG_MAX = 2**63 - 1
 INT_MAX = 2**31 - 1
 
+# Where nobody has chosen a retention, old records stay until more than this share of the disk is used.
+KEEP_DISK_SHARE = 0.5
+
 BOOLEAN, STRING, INT, LONG, DOUBLE, LIST = "boolean", "string", "int", "long", "double", "list"
 
 Value = bool | str | int | float | list[str]
@@ -653,6 +656,11 @@ def parse_topic_config_value(name: str, value: str) -> Value:
     return _get_config_definition(name).parse(value)
 
 
+def is_retention_unchosen(configs: Mapping[str, str]) -> bool:
+    """Whether a topic's effective configuration lacks ``retention.ms``. Seven days that are set count as chosen."""
+    return "retention.ms" not in configs
+
+
 def _get_config_definition(name: str) -> TopicConfig:
     known = TOPIC_CONFIGS.get(name)
     if known is None:
@@ -690,6 +698,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     remote_log_copy_disable: bool = False
     retention_bytes: int = -1
     retention_ms: int = 604_800_000
+    # Whether nobody has set ``retention.ms``. Older records then go only while the disk is over ``KEEP_DISK_SHARE``.
+    retention_is_minimum: bool = False
     segment_bytes: int = 1_073_741_824
     segment_index_bytes: int = 10_485_760
     segment_jitter_ms: int = 0
@@ -725,7 +735,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     @classmethod
     def from_topic(cls, configs: Mapping[str, str]) -> LogConfig:
         """From a topic's effective configuration (absent keys have Kafka's default); raises ``ConfigError``."""
-        fields: dict[str, object] = {}
+        fields: dict[str, object] = {"retention_is_minimum": is_retention_unchosen(configs)}
         if not VALIDATION_CONFIGS.keys().isdisjoint(configs):
             fields["subject_strategies"], fields["checked_payloads"] = _parse_schema_validation(configs)
         for name, text in configs.items():

@@ -9,13 +9,13 @@ from logeion.wire.errors import ConfigError
 
 
 def test_defaults_of_the_table_and_of_the_struct_agree() -> None:
-    assert LogConfig.from_topic({}) == LogConfig()
+    assert LogConfig.from_topic({}) == LogConfig(retention_is_minimum=True)
     assert LogConfig.from_topic({name: row.default for name, row in TOPIC_CONFIGS.items()}) == LogConfig()
 
 
 def test_each_row_names_a_field_that_exists_and_each_field_has_one_row() -> None:
     named = [field for row in (TOPIC_CONFIGS | BROKER_ONLY).values() for field in row.to_log_config_fields(row.default)]
-    of_several_rows = ["subject_strategies", "checked_payloads"]
+    of_several_rows = ["subject_strategies", "checked_payloads", "retention_is_minimum"]
     of_the_node = ["max_decompressed_bytes", "max_decoded_records", "compaction_keys"]
     assert sorted(named + of_several_rows + of_the_node) == sorted(LogConfig.__struct_fields__)
 

@@ -167,4 +167,5 @@ def test_confluents_and_redpandas_settings_mean_the_same() -> None:
     }
     wanted = LogConfig(subject_strategies=(("key", "RecordNameStrategy"),))
     assert LogConfig.from_topic(confluents) == LogConfig.from_topic(redpandas) == wanted
-    assert LogConfig.from_topic({"redpanda.key.subject.name.strategy": "RecordNameStrategy"}) == LogConfig()
+    only_strategy = {"redpanda.key.subject.name.strategy": "RecordNameStrategy"}
+    assert LogConfig.from_topic(only_strategy) == LogConfig.from_topic({})
