@@ -165,7 +165,7 @@ def test_confluents_and_redpandas_settings_mean_the_same() -> None:
         "redpanda.key.schema.id.validation": "TRUE",
         "redpanda.key.subject.name.strategy": "RecordNameStrategy",
     }
-    wanted = LogConfig(subject_strategies=(("key", "RecordNameStrategy"),))
+    wanted = LogConfig(subject_strategies=(("key", "RecordNameStrategy"),), retention_is_minimum=True)
     assert LogConfig.from_topic(confluents) == LogConfig.from_topic(redpandas) == wanted
     only_strategy = {"redpanda.key.subject.name.strategy": "RecordNameStrategy"}
     assert LogConfig.from_topic(only_strategy) == LogConfig.from_topic({})
