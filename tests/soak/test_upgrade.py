@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.tools import require_commit
 from tests.soak.installed import build_wheel, installed, manual_steps
-from tests.soak.upgrade import check_late_code, upgrade
+from tests.soak.upgrade import PREVIOUS_RELEASE, check_late_code, roll_back, upgrade
 
 pytestmark = pytest.mark.release
 
@@ -27,6 +27,15 @@ def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str, wheel:
     require_commit(commit)
     # The command's rate takes both cores, and other tests run beside this one.
     assert upgrade(tmp_path, commit, wheel, per_second=100.0)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("retention_days", [None, 90])
+def test_an_upgrade_and_a_roll_back_delete_nothing_that_the_previous_release_keeps(
+    tmp_path: Path, wheel: Path, retention_days: int | None
+) -> None:
+    require_commit(PREVIOUS_RELEASE)
+    assert roll_back(tmp_path, wheel, retention_days)
 
 
 @pytest.mark.timeout(900)

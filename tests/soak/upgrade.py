@@ -7,6 +7,8 @@ the steps "stop, install, start" of docs/operate/upgrading.md. While both releas
 the preferred leaders are elected: so each release leads and follows the other. At the end the features are finalised.
 The clients and the checker are those of ``chaos``.
 
+``roll_back`` takes a cluster of the previous release up and back again, with old records and a queue in it.
+
 With ``--commit ''`` the nodes start from this checkout, and a later release is installed beside them while they run.
 """
 
@@ -16,6 +18,7 @@ import argparse
 import json
 import sys
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from urllib.request import urlopen
@@ -23,6 +26,7 @@ from zipfile import ZipFile
 
 import msgspec
 
+import logeion
 from logeion.actors.metadata.features import SUPPORTED
 from tests.checker.report import chosen, report
 from tests.harness.histories import Run, create_replicated, create_topic
@@ -31,8 +35,9 @@ from tests.harness.served import Served
 from tests.harness.soak import run_folder, soak
 from tests.harness.validated import check_validation, create_validated_topic
 from tests.soak.installed import Installed, build_next_wheel, build_wheel, installed, manual_steps
+from tests.soak.kept_records import DAY_MS, KeptRecords
 
-FIRST_RELEASE = "243cca4"
+FIRST_RELEASE, PREVIOUS_RELEASE = "243cca4", "fb8e8aed"
 # The load avoids two bugs of that release's gateways. They may name an end below an acknowledged record
 # (docs/design/reads.md). From OffsetFetch 2 on they put NOT_COORDINATOR only where aiokafka does not look, so aiokafka
 # starts again at 0.
@@ -80,7 +85,8 @@ def validated_partitions_led_by(cluster: Served, node: int) -> list[int]:
     return [number for number in range(3) if cluster.partition(VALIDATED, number, node).leader == node]
 
 
-def stop_install_start(cluster: Installed, run: Run, wheel: Path) -> None:
+def stop_install_start(cluster: Installed, run: Run, wheel: Path, check: Callable[[], None] = lambda: None) -> None:
+    """``check`` is called when the first node has the wheel, and when the last has."""
     script, command = manual_steps("With pip: stop, install, start")
     for node in cluster.nodes:
         began = time.monotonic()
@@ -90,6 +96,8 @@ def stop_install_start(cluster: Installed, run: Run, wheel: Path) -> None:
         cluster.commands[node].must_get_ready()
         await_progress(cluster, run, node, began, "node_restart")
         check_late_code(cluster, node, wheel)
+        if node in (cluster.nodes[0], cluster.nodes[-1]):
+            check()
         if node != cluster.nodes[-1]:
             kill_and_start(cluster, run, cluster.nodes[-1] if node == 1 else 1)
 
@@ -130,15 +138,37 @@ def upgrade(folder: Path, commit: str, own: Path, per_second: float = 300.0) -> 
         create_replicated(cluster, TOPIC, PARTITIONS)
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         faults = [partial(steps, cluster, run, new), partial(finalise, cluster)]
-        judgement = soak(run, faults, per_second=per_second, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {}))
-        (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
-        pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
-        print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")
-        print(f"longest pause of a partition in each step: {pauses} ms")
-        print(f"valid: {judgement.valid}, anomalies: {dict(judgement.findings.strict) or 'none'}")
-        for finding in chosen(judgement):
-            if finding.anomaly in judgement.findings.strict:
-                print(f"{finding.anomaly} in {finding.key} at {finding.offsets}: {finding.note}")
+        return judge(
+            run, folder, faults, per_second=per_second, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {})
+        )
+
+
+def roll_back(folder: Path, own: Path, retention_days: int | None) -> bool:
+    """Whether the history is valid. ``retention_days`` is what the nodes' files set."""
+    old = build_wheel(folder / "earlier", PREVIOUS_RELEASE)
+    chosen_retention = f'[topics.configs]\n"retention.ms" = "{retention_days * DAY_MS}"\n' if retention_days else ""
+    with (
+        installed(folder, old, SETTINGS + chosen_retention, registry=False) as cluster,
+        logeion.connect(cluster.bootstrap) as client,
+    ):
+        create_replicated(cluster, TOPIC, PARTITIONS)
+        kept = KeptRecords(client, retention_days or 7)
+        run = Run(cluster, folder, TOPIC, PARTITIONS)
+        faults = [partial(stop_install_start, cluster, run, wheel, kept.check) for wheel in (own, old)]
+        return judge(run, folder, [*faults, partial(kept.check, last=True)], per_second=100.0)
+
+
+def judge(run: Run, folder: Path, faults: list[Callable[[], None]], **load: float) -> bool:
+    """Runs the load through the faults, and prints what the checker finds."""
+    judgement = soak(run, faults, **load)
+    (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
+    pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
+    print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")
+    print(f"longest pause of a partition in each step: {pauses} ms")
+    print(f"valid: {judgement.valid}, anomalies: {dict(judgement.findings.strict) or 'none'}")
+    for finding in chosen(judgement):
+        if finding.anomaly in judgement.findings.strict:
+            print(f"{finding.anomaly} in {finding.key} at {finding.offsets}: {finding.note}")
     return judgement.valid is True
 
 
