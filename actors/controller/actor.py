@@ -185,7 +185,7 @@ class ControllerShell(Shell):
             partitions=config.topics.partitions,
             replication_factor=config.topics.replication_factor,
             partitions_max=config.limits.partitions,
-            voters=len(self.voters),
+            voters=tuple(self.voters),
             ignores_case=self.system.files.is_case_insensitive(self.spec.data_dir),
             groups=group_setting_ranges(config.groups),
         )

@@ -21,7 +21,7 @@ from logeion.wire.errors import (
 
 from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
-from ..metadata.safety import MIN_ISR, UNCLEAN
+from ..metadata.safety import MIN_ISR, POLICY, UNCLEAN, cleanup_policies
 from ..settings import hints
 from ..settings.loading import all_setting_keys
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
@@ -98,6 +98,11 @@ def _alter_broker_configs(image: MetadataImage, request: AlterConfigs) -> list[M
         raise InvalidConfigError(f"{CORDONED} is a setting of one broker: give the broker's number")
     changes = _changed_config_records(image, request, image.config_overrides(BROKER, request.name))
     tiers.check_no_tiered_topic_compacted(image, changes)
+    if not request.name and any(change.key == f"log.{POLICY}" and change.value is None for change in changes):
+        policies = cleanup_policies(image.node_files())
+        if len(set(policies.values())) > 1:
+            found = ", ".join(f"{policy} on node {node}" for node, policy in policies.items())
+            raise InvalidConfigError(f"the nodes' files differ in {POLICY} ({found}): give them the same value first")
     return [*changes, *reelect_for_new_defaults(image, image.topic_defaults_after_changes(changes))]
 
 

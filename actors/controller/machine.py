@@ -35,7 +35,7 @@ from ..metadata.image import (
     ProducerIdsReserved,
     TopicCreated,
 )
-from ..metadata.safety import SAFETY_VERSION
+from ..metadata.safety import POLICY, SAFETY, SAFETY_VERSION
 from ..metadata.security import AclChanged
 from . import (
     brokers,
@@ -137,7 +137,7 @@ class ControllerMachine:
     def make_initial_records(self, cluster_id: str) -> list[MetadataRecord]:
         """A new leader's first records: those of a new cluster, or else the next part of the log's history."""
         if self.image.cluster_id:
-            several = len(self.image.brokers) > 1 or self.defaults.voters > 1
+            several = len(self.image.brokers) > 1 or len(self.defaults.voters) > 1
             return self._apply_records(
                 history.next_part_records(self.image, self.next_offset, self.new_id()) if several else []
             )
@@ -145,7 +145,7 @@ class ControllerMachine:
         names = (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION, SAFETY_VERSION, MIRROR_VERSION, TIERING_VERSION)
         others = {name: SUPPORTED[name][1] for name in names}
         created = ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)
-        return self._apply_records([created, *safety.new_cluster_defaults(self.defaults.voters)])
+        return self._apply_records([created, *safety.new_cluster_defaults(len(self.defaults.voters))])
 
     def begin_leading(self, now: float, silent: int | None = None) -> None:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
@@ -300,6 +300,7 @@ class ControllerMachine:
         same = known is not None and known.incarnation == request.incarnation and not moved
         records: list[MetadataRecord] = []
         if not same:
+            safety.check_node_file(image, node, request.safety, request.lacks_acls)
             records += self._fence_restarted_together(node)
             records += self._apply_records(
                 brokers.remove_from_partitions(image, [node], brokers.surviving_log_state(known, request))
@@ -324,6 +325,9 @@ class ControllerMachine:
         )
         if record != known:
             records += self._apply_records([record])
+        if request.safety and POLICY not in image.config_overrides(SAFETY, str(node)):
+            # The next node may register before this one's first heartbeat, and must be compared with it.
+            records += self._apply_records(safety.record_node_settings(image, node, request.safety))
         self._sessions.on_node_registered(node, now)
         return Decision(records, m.NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
 
@@ -497,15 +501,14 @@ class ControllerMachine:
         return self._decide_per_topic(names, [""] * len(names), create_topic, request.validate_only)
 
     def _refuse_while_nodes_missing(self, internal: bool, now: float) -> None:
-        """Refuse new topics for a while when a cluster starts: created too early, they would have too few replicas for
-        ever.
+        """Refuse new topics for a while when a cluster starts: the first node would lead all their partitions.
 
-        The wait is limited, because one of the voters may be gone for good.
+        The wait is limited, because a voter may be down for long. Its replicas then wait for it.
         """
         if self._early_until is None:
             self._early_until = now + NODES_AWAITED_S
         if now < self._early_until:
-            reason = f"{len(self.image.brokers)} of {self.defaults.voters} voters have registered yet: try again"
+            reason = f"{len(self.image.brokers)} of {len(self.defaults.voters)} voters have registered yet: try again"
             raise errors.CoordinatorNotAvailableError(reason) if internal else errors.BrokerNotAvailableError(reason)
 
     def _delete_topics(self, request: m.DeleteTopics) -> Decision:

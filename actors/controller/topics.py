@@ -44,14 +44,14 @@ NOT_HOSTED = "This server does not host this topic-partition."
 class Defaults(msgspec.Struct, frozen=True, kw_only=True):
     """What a new topic gets if the request does not say, and the limit for the cluster's partitions.
 
-    ``voters`` nodes are known from the start, whether or not they have registered yet. ``ignores_case``: the disk
+    The ``voters`` are known from the start, whether or not they have registered yet. ``ignores_case``: the disk
     cannot hold two topics whose names differ only in case.
     """
 
     partitions: int = 1
     replication_factor: int = 1
     partitions_max: int = 2_000
-    voters: int = 1
+    voters: tuple[int, ...] = ()
     ignores_case: bool = False
     groups: GroupLimits = msgspec.field(default_factory=lambda: group_setting_ranges(GroupsSection()))
 
@@ -76,8 +76,9 @@ def create_topic(
 ) -> list[MetadataRecord]:
     """The records of a new topic: itself, its configuration, its partitions (all in leader epoch 0).
 
-    A replication factor of 0 means three, or the number of registered nodes if that is smaller. Only internal topics
-    and the configured default may use it. Nodes that are away now count, too: the factor never grows later.
+    A replication factor of 0 means three, or the number of nodes if that is smaller. Only internal topics and the
+    configured default may use it. Nodes that are away and voters that have not started count, too: the factor never
+    grows later.
     """
     validate_topic_name(wanted.name)
     _check_name_available(image, wanted.name, internal, defaults.ignores_case)
@@ -91,7 +92,9 @@ def create_topic(
             raise InvalidPartitionsError("Number of partitions was set to an invalid non-positive value.")
         _check_partition_limit(image, defaults, partitions)
         factor = _replication_factor(defaults, wanted, internal)
-        replicas = _place_replicas(image, partitions, min(REPLICAS, len(image.brokers)) if factor is None else factor)
+        if factor is None:
+            factor = min(REPLICAS, len(image.brokers) + len(_awaited_voters(image, defaults)))
+        replicas = _place_replicas(image, defaults, partitions, factor)
     topic_id = new_id()
     set_on_it = [
         ConfigChanged(resource="topic", name=wanted.name, key=key, value=value) for key, value in configs.items()
@@ -104,10 +107,15 @@ def create_topic(
 
 
 def needs_more_nodes(image: MetadataImage, defaults: Defaults, wanted: TopicToCreate, internal: bool) -> bool:
-    """Whether this topic would have fewer replicas than once all voters have registered."""
-    few = len(image.brokers) < min(REPLICAS, defaults.voters)
+    """Whether this topic would have replicas on voters that have not registered yet."""
+    few = len(image.brokers) < REPLICAS and bool(_awaited_voters(image, defaults))
     automatic = not wanted.assignments and _replication_factor(defaults, wanted, internal) is None
     return few and automatic and image.topic(wanted.name) is None
+
+
+def _awaited_voters(image: MetadataImage, defaults: Defaults) -> list[int]:
+    """The voters that are not registered. The metadata log names the voters only once they have changed."""
+    return sorted(set(image.voters or defaults.voters) - image.brokers.keys())
 
 
 def _replication_factor(defaults: Defaults, wanted: TopicToCreate, internal: bool) -> int | None:
@@ -152,7 +160,7 @@ def add_partitions(image: MetadataImage, defaults: Defaults, wanted: GrowTopic) 
         replicas = _validate_assignments(image, dict(enumerate(wanted.assignments)))
     else:
         first = topic.partitions[0]
-        replicas = _place_replicas(image, added, len(first.replicas) - len(first.removing))
+        replicas = _place_replicas(image, defaults, added, len(first.replicas) - len(first.removing))
     return _new_partition_records(image, topic.topic_id, present, replicas)
 
 
@@ -185,10 +193,11 @@ def _format_drained_error(node: int) -> str:
     return f"broker {node} is drained, and takes no new replicas until `logeion cluster undrain {node}`"
 
 
-def _place_replicas(image: MetadataImage, partitions: int, factor: int) -> list[list[int]]:
+def _place_replicas(image: MetadataImage, defaults: Defaults, partitions: int, factor: int) -> list[list[int]]:
     """Replicas on live nodes, and on others only if the factor needs them (they follow once they are back)."""
-    _check_replication_factor(image, factor)
-    takers = [node for node in image.brokers if not image.is_cordoned(node)]
+    awaited = _awaited_voters(image, defaults)[: max(0, factor - len(image.brokers))]
+    _check_replication_factor(image, factor, len(awaited))
+    takers = [node for node in image.brokers if not image.is_cordoned(node)] + awaited
     live = [node for node in takers if image.is_eligible_for_isr(node)]
     if factor > len(takers) or not live:
         drained = min(image.brokers.keys() - set(takers))
@@ -205,10 +214,10 @@ def _place_replicas(image: MetadataImage, partitions: int, factor: int) -> list[
     return replicas
 
 
-def _check_replication_factor(image: MetadataImage, factor: int) -> None:
+def _check_replication_factor(image: MetadataImage, factor: int, awaited: int) -> None:
     if factor < 1 and any(map(image.is_eligible_for_isr, image.brokers)):
         raise InvalidReplicationFactorError("Replication factor must be larger than 0, or -1 to use the default value.")
-    if factor > len(image.brokers):
+    if factor > len(image.brokers) + awaited:
         raise InvalidReplicationFactorError(
             f"Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be "
             f"reached because only {len(image.brokers)} broker(s) are registered"

@@ -8,12 +8,15 @@ import socket
 from collections import Counter
 from pathlib import Path
 
+from logeion.wire.errors import ConfigError
+
 from .. import messages as m
 from ..component import handles
 from ..lanes.bind import bind
 from ..lanes.intake import intake
 from ..lanes.lane import Lane
 from ..lanes.port_file import PortFile
+from ..metadata.security import acls_missing_message
 from ..runtime.files import reserve
 from ..runtime.process.usage import process_usage
 from ..runtime.shell import Shell
@@ -54,6 +57,9 @@ class GatewayShell(Shell):
         while not await cluster.wait_until(lambda: bool(cluster.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
         await self._catch_up_with_metadata()
+        # The Controller refuses such a node too, but this port does not wait for the registration.
+        if config.acls.enabled is None and cluster.image.security.acl_count:
+            raise ConfigError(acls_missing_message("the cluster"))
         self.port: Port = self.start_accepting_clients(sockets)
         log.info("listening on %s", ", ".join(self.port.addresses))
         self.on_node_lane()

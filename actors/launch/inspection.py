@@ -1,4 +1,4 @@
-"""The check that a data directory belongs to this node, before the command starts anything. Blocking.
+"""The checks that a data directory fits this node, before the command starts anything. Blocking.
 
 ``meta.properties`` holds a node's identity. Without it the cluster would take the node for a new one, and its data
 would not count. So a directory that has data but no such file is refused. If the metadata log beside it still has the
@@ -7,7 +7,9 @@ identity, the error tells the lines that the file needs.
 
 from __future__ import annotations
 
+import contextlib
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 
 from logeion.log.formats.names import LOG
@@ -16,7 +18,9 @@ from logeion.wire.errors import LogeionError, StorageError
 from ..controller.entries import decode_snapshot_file, iter_entries, read_records, unpack_records
 from ..controller.storage import DIRECTORY
 from ..metadata.image import BrokerRegistered, ClusterCreated, MetadataRecord
+from ..metadata.security import AclChanged, SecurityImage, acls_missing_message
 from ..node.disk.directories import list_partition_dirs
+from ..settings.config import Config
 from ..storage import identity
 from .claim import StartError
 
@@ -40,6 +44,21 @@ def check_directory_identity(data_dir: Path, node: int) -> None:
     raise StartError(cause, hint)
 
 
+def check_acls_not_forgotten(data_dir: Path, config: Config) -> None:
+    """Raises ``StartError`` if the directory's metadata has ACLs, and the settings turn them neither on nor off."""
+    if config.acls.enabled is not None:
+        return
+    security = SecurityImage()
+    # A power cut may have torn the log's end. Other damage stops the Controller.
+    with contextlib.suppress(OSError, LogeionError):
+        for record in _read_metadata_records(data_dir / DIRECTORY, AclChanged.__name__.encode()):
+            if isinstance(record, AclChanged):
+                security.apply(record)
+    if security.acl_count:
+        cause, _, hint = acls_missing_message(str(data_dir)).rpartition(": ")
+        raise StartError(cause, hint)
+
+
 def last_registered_identity(data_dir: Path, node: int) -> identity.Identity | None:
     """The identity with which this node registered last, by this directory's copy of the metadata log; None if that
     does not tell or cannot be read."""
@@ -55,12 +74,15 @@ def last_registered_identity(data_dir: Path, node: int) -> identity.Identity | N
     return identity.Identity(node=node, directory_id=directory_id, cluster_id=cluster_id) if directory_id else None
 
 
-def _read_metadata_records(directory: Path) -> list[MetadataRecord]:
-    """All records of the metadata log in this directory: those of the snapshots, then those of the log."""
-    records: list[MetadataRecord] = []
-    for path in sorted(directory.glob("*.checkpoint")):
-        records += read_records(decode_snapshot_file(path.read_bytes())[1])
+def _read_metadata_records(directory: Path, word: bytes = b"") -> Iterator[MetadataRecord]:
+    """The records of the metadata log in this directory: those of the last snapshot, then those of the log.
+
+    Files without this ``word`` are left out, which saves a start the time to decode them.
+    """
+    for path in sorted(directory.glob("*.checkpoint"))[-1:]:
+        if word in (content := path.read_bytes()):
+            yield from read_records(decode_snapshot_file(content)[1])
     for path in sorted(directory.glob("*" + LOG)):
-        for entry in iter_entries(path.read_bytes()):
-            records += unpack_records(entry.data)
-    return records
+        if word in (content := path.read_bytes()):
+            for entry in iter_entries(content):
+                yield from unpack_records(entry.data)

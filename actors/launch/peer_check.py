@@ -9,18 +9,20 @@ import ssl
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
-from logeion.wire.errors import UnsupportedVersionError
+from logeion.wire.errors import InvalidConfigError, UnsupportedVersionError
 
 from ..component import Component, handles
 from ..controller import history
 from ..controller.features import check_node_supports_features
 from ..controller.history import History
 from ..controller.history_file import HistoryFile
+from ..controller.safety import check_node_file
 from ..lanes.cluster_port import NOT_ACCEPTED, connect_and_authenticate
 from ..lanes.lane import Lane, LaneError, open_lane_on_socket
 from ..messages import AnyMessage, Committed, Hello, Subscribe
 from ..metadata.features import OFFERED
 from ..metadata.image import MetadataImage
+from ..metadata.safety import settings_to_report
 from ..runtime.system import System
 from ..settings.addresses import format_address
 from ..settings.config import Config
@@ -65,7 +67,7 @@ async def _check_with_voters(config: Config, directory: Path, node_runs: bool) -
     for node, answer in zip(asked, answers, strict=True):
         if isinstance(answer, str):
             warnings.append(f"voter {node} could not be asked for its metadata: {answer}")
-        elif refusal := _find_join_error(node, *answer, stored, seen):
+        elif refusal := _find_join_error(node, *answer, stored, seen) or _find_file_error(node, answer[0], config):
             refusals.append(refusal)
         elif answer[0].cluster_id:
             agreed.append(answer[0])
@@ -94,6 +96,16 @@ def _find_join_error(
         check_node_supports_features(image, image.node or 0, OFFERED)
     except UnsupportedVersionError as error:
         return StartError(f"voter {voter} would not register this node: {error}", "install the cluster's release")
+    return None
+
+
+def _find_file_error(voter: int, image: MetadataImage, config: Config) -> StartError | None:
+    """Why a voter with this metadata would not take the node's settings."""
+    try:
+        check_node_file(image, config.node.id, settings_to_report(config.topic_defaults()), config.acls.enabled is None)
+    except InvalidConfigError as error:
+        cause, _, hint = str(error).partition(": ")
+        return StartError(f"voter {voter} would not register this node: {cause}", hint)
     return None
 
 

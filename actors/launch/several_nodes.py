@@ -49,7 +49,7 @@ from .command import (
     report_start_error,
     write_ready_files,
 )
-from .inspection import check_directory_identity
+from .inspection import check_acls_not_forgotten, check_directory_identity
 from .options import (
     Options,
     check_cluster_settings,
@@ -486,6 +486,7 @@ def _run_node(config: Config, tied: int, reporting: int, nodes: int) -> int:
     try:
         held = lock_data_directory(directory, fresh=False)
         check_directory_identity(directory, config.node.id)
+        check_acls_not_forgotten(directory, config)
         ports = Ports()
         config = ports.assign_free_ports(config)
     except (ConfigError, StartError) as error:

@@ -42,7 +42,10 @@ class Committed(Message, frozen=True, kw_only=True):
 
 
 class RegisterNode(Message, frozen=True, kw_only=True):
-    """Node to Controller: register this node's broker; the same incarnation keeps its broker epoch."""
+    """Node to Controller: register this node's broker; the same incarnation keeps its broker epoch.
+
+    ``safety`` is as in ``Heartbeat``. ``lacks_acls``: the node's file turns ACLs neither on nor off.
+    """
 
     node: int
     incarnation: str
@@ -59,6 +62,8 @@ class RegisterNode(Message, frozen=True, kw_only=True):
     features: dict[str, list[int]] = {}
     listener: str = "PLAINTEXT"
     more_listeners: dict[str, tuple[str, int]] = {}
+    safety: dict[str, str] = {}
+    lacks_acls: bool = False
 
 
 class NodeRegistered(Message, frozen=True, kw_only=True):

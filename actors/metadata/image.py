@@ -21,7 +21,7 @@ from logeion.wire.mirrors import PROMOTED
 from .deleted import DeletedTopics
 from .entry import MetadataEntry
 from .mirrors import CopyProgress, MirrorChanged, MirrorDeleted, MirrorStop
-from .safety import SAFETY, SAFETY_VERSION, Adopted, safest_settings, values_by_node
+from .safety import SAFETY, SAFETY_VERSION, Adopted, files_by_node, longest_retentions, safest_settings, values_by_node
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 from .tiers import TierEnded, TierRecord, TierRemoved, TierStarted
 
@@ -220,7 +220,7 @@ class MetadataImage:
 
     ``version`` grows with each record, so anything derived from the whole image can be cached by it. ``defaults`` apply
     where a topic's configuration has no value, before Kafka's defaults. They are ``own_defaults``, from the node's
-    configuration, and over them the settings made at run time for all brokers, and then those for this ``node``.
+    configuration, then ``retentions``, then the settings made at run time for all brokers, and those for this ``node``.
     Over all of them stands ``safety``, the same on all nodes. Only an ``indexed`` image answers ``partitions_on_node``.
     """
 
@@ -264,6 +264,8 @@ class MetadataImage:
         self.defaults: dict[str, str] = self.own_defaults
         # The cluster's safety settings; empty below ``safety.version`` 1.
         self.safety: dict[str, Adopted] = {}
+        # The longest retentions that the nodes' files have chosen.
+        self.retentions: dict[str, Adopted] = {}
         self._ids: dict[str, str] = {}
         # The topics' names by what metrics make of them.
         self._metric_names: dict[str, str] = {}
@@ -408,6 +410,7 @@ class MetadataImage:
 
     def _recompute_defaults(self) -> None:
         self.safety = safest_settings(self._configs) if SAFETY_VERSION in self.features else {}
+        self.retentions = longest_retentions(self._configs, self.node, self.own_defaults)
         self.defaults = self.topic_defaults_after_changes(())
 
     def _apply_group_config(self, record: ConfigChanged) -> None:
@@ -556,6 +559,8 @@ class MetadataImage:
         for change in changes:
             _apply_config_change(configs.setdefault((change.resource, change.name), {}), change)
         found = dict(self.own_defaults)
+        for key, setting in longest_retentions(configs, self.node, self.own_defaults).items():
+            found[key] = setting.value
         for name in ("", str(self.node)):
             values = configs.get(("broker", name), {})
             found.update((BROKER_NAMES[key], value) for key, value in values.items() if key in BROKER_NAMES)
@@ -563,6 +568,15 @@ class MetadataImage:
             if setting.value != found.get(key, TOPIC_CONFIGS[key].default):
                 found[key] = setting.value
         return found
+
+    def shared_settings(self) -> dict[str, Adopted]:
+        """For operators: ``safety``, and the ``retentions`` that are in force. Empty below ``safety.version`` 1."""
+        used = {key: setting for key, setting in self.retentions.items() if setting.value == self.defaults[key]}
+        return {**self.safety, **used} if self.safety else {}
+
+    def node_files(self) -> dict[int, Mapping[str, str]]:
+        """What each node has reported of its file."""
+        return files_by_node(self._configs)
 
     def safety_setting_by_node(self, key: str) -> dict[int, str]:
         """The value of this safety setting that each node uses below ``safety.version`` 1."""

@@ -148,6 +148,14 @@ class SecurityImage:
                 yield QuotaChanged(entity=entity, key=key, value=value)
 
 
+def acls_missing_message(holder: str) -> str:
+    """Why a node without ``acls.enabled`` does not start. ``holder`` has the ACLs."""
+    return (
+        f"{holder} has ACLs, but acls.enabled is not set, so every client could do everything: start the node with "
+        "its configuration file (--config). To ignore the ACLs, set acls.enabled = false"
+    )
+
+
 def encoded_size(value: object) -> int:
     """The bytes of records or ACLs in a message."""
     return len(msgspec.msgpack.encode(value))

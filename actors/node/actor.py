@@ -26,6 +26,7 @@ from ..lanes.port_file import PortFile
 from ..lanes.tls import admin_http_ssl_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
+from ..metadata.safety import settings_to_report
 from ..runtime.output.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
@@ -409,6 +410,8 @@ class NodeShell(Shell):
                 listener.effective_name: parse_address(advertised_host_port(listener), 0)
                 for listener in self.config.listeners.more
             },
+            safety=settings_to_report(self.config.topic_defaults()),
+            lacks_acls=self.config.acls.enabled is None,
         )
 
     # The actors of this host

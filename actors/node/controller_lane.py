@@ -7,7 +7,13 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from logeion.wire.errors import BrokerNotAvailableError, NotControllerError, StaleBrokerEpochError
+from logeion.wire.errors import (
+    BrokerNotAvailableError,
+    ConfigError,
+    InvalidConfigError,
+    NotControllerError,
+    StaleBrokerEpochError,
+)
 
 from .. import messages as m
 from ..component import Component
@@ -88,6 +94,8 @@ class ControllerLane(Component):
                 # Requests that wait for a new leader of the quorum can change their order. So this one has replaced a
                 # newer registration, and may lack the address that a gateway has bound meanwhile.
                 self.register_node()
+        elif isinstance(reply, RefusedError) and reply.code == InvalidConfigError.code:
+            raise ConfigError(reply.reason)
         elif _error_code(reply) == BrokerNotAvailableError.code:
             self.start_timer(LONGEST_S, self.register_node)
         elif self._lane.lane is not None:

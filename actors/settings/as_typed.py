@@ -29,7 +29,7 @@ def parse_env_value(kind: Any, text: str) -> object:
             raise ValueError(f"must be JSON, for example {example}") from error
     if origin is types.UnionType and not text:
         return None
-    if kind is bool:
+    if kind in (bool, bool | None):
         lowered = text.strip().lower()
         if lowered not in ("true", "false", "1", "0"):
             raise ValueError(f"{text!r} is neither true nor false")

@@ -138,7 +138,7 @@ class TopicsSection(Section, frozen=True, kw_only=True):
     """The number of partitions of a new topic (Kafka's ``num.partitions``)."""
     replication_factor: Annotated[int, Meta(ge=0, le=32_767)] = 0
     """The replicas of a new topic (``default.replication.factor``). 0: three, or the number of nodes if that is
-    smaller. Stopped nodes count, and a starting cluster waits up to 5 s for its voters."""
+    smaller. Stopped nodes count, and so do voters that have not started yet."""
     auto_create: bool = True
     """Whether a missing topic is created when a client asks for it (``auto.create.topics.enable``)."""
     configs: dict[str, str] = {}
@@ -186,8 +186,9 @@ class LimitsSection(Section, frozen=True, kw_only=True):
 class AclsSection(Section, frozen=True, kw_only=True):
     """Authorization."""
 
-    enabled: bool = False
-    """Whether a client may do only what an ACL allows. If not, the ACL APIs answer ``SECURITY_DISABLED``."""
+    enabled: bool | None = None
+    """Whether a client may do only what an ACL allows. If not, the ACL APIs answer ``SECURITY_DISABLED``. Unset is
+    like ``false``, but the node does not start if its cluster or its data directory has ACLs."""
     super_users: list[Annotated[str, Meta(pattern=r"^User:.")]] = []
     """The principals that may do everything, such as ``User:admin``."""
     allow_if_no_acl: bool = False

@@ -390,7 +390,7 @@ def test_the_authorizer_comes_with_its_super_users(start, allows):
 )
 def test_an_authorizer_that_could_lock_clients_out_stays_off(start, changes):
     loaded = start(OWN, **SERVICE | AUTHORIZER | changes)
-    assert loaded.config.acls.enabled is False and "KAFKA_AUTHORIZER_CLASS_NAME" in loaded.warnings[-1]
+    assert loaded.config.acls.enabled is None and "KAFKA_AUTHORIZER_CLASS_NAME" in loaded.warnings[-1]
 
 
 def test_a_node_that_makes_everybody_a_super_user_warns_of_kafkas_lost_logins(start, volume, monkeypatch):

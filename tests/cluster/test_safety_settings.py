@@ -43,7 +43,8 @@ def restart(cluster: Served, node: int, lines: str = "") -> None:
         ({"logeion.storage.flush": "os"}, {"logeion.safety": "logeion.flush=ack"}, ["ok", "warning"]),
         ({"logeion.topics.configs": f"{MIN_ISR}=2", MIN_ISR: "2"}, {MIN_ISR: "1"}, ["problem"]),
         ({"logeion.topics.configs": f"{MIN_ISR}=2"}, {MIN_ISR: "3"}, ["warning"]),
-        ({"logeion.topics.configs": "cleanup.policy=compact,delete,retention.ms=5"}, {}, ["warning"] * 2),
+        ({"logeion.topics.configs": "cleanup.policy=compact,delete,retention.ms=5,segment.ms=5"}, {}, ["warning"]),
+        ({"logeion.acls.enabled": "false"}, {"logeion.acls.enabled": ""}, []),
         ({"logeion.acls.enabled": "false"}, {"logeion.acls.enabled": "true"}, ["warning"]),
     ],
 )

@@ -35,7 +35,7 @@ def broker_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row
     """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
     mine = cluster.image.brokers.get(cluster.node)
     url = cluster.config.registry_url(own_endpoint(cluster, local).host)
-    epoch, safety = str(mine.broker_epoch if mine else -1), format_settings(cluster.image.safety)
+    epoch, safety = str(mine.broker_epoch if mine else -1), format_settings(cluster.image.shared_settings())
     facts = [
         (ADMIN_LISTENER, "string", mine.admin if mine else "", "where this node's admin HTTP listens, host:port"),
         (REGISTRY_URL, "string", url, "the address of this node's schema registry; empty while the registry is off"),
@@ -102,7 +102,8 @@ def _kafka_config_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row
     own = own_endpoint(cluster, local)
     listeners, used = config.listeners.all_listeners(), config.listeners.listener_at_port(local[1])
     # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
-    automatic = min(REPLICAS, max(1, len(cluster.image.brokers)))
+    nodes = {cluster.node, *cluster.image.brokers, *(cluster.image.voters or config.voter_addresses())}
+    automatic = min(REPLICAS, len(nodes))
     settings: list[tuple[str, str, object, object, str]] = [
         ("node.id", "int", config.node.id, None, "this broker's number"),
         ("broker.id", "int", config.node.id, -1, "this broker's number"),

@@ -88,8 +88,9 @@ def topic_default_synonyms(image: MetadataImage, key: str) -> list[Layer]:
     known = TOPIC_CONFIGS[key]
     name = known.broker or key
     layers = broker_config_synonyms(image, name, known)
-    if key in image.own_defaults:
-        layers.insert(-1, Layer(name, known.format_value(image.own_defaults[key]), ConfigSource.STATIC_BROKER))
+    in_file = image.retentions[key].value if key in image.retentions else image.own_defaults.get(key)
+    if in_file is not None:
+        layers.insert(-1, Layer(name, known.format_value(in_file), ConfigSource.STATIC_BROKER))
     if key in image.safety and image.safety[key].value != layers[0].value:
         layers.insert(0, Layer(name, image.safety[key].value, ConfigSource.BROKERS))
     return layers

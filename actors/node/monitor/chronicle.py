@@ -133,10 +133,11 @@ class Chronicle:
 
     def _record_safety_change(self, image: md.MetadataImage) -> None:
         """Note the cluster's safety settings when they change. Those of a single node are its own, and no news."""
-        text = safety.format_settings(image.safety)
+        settings = image.shared_settings()
+        text = safety.format_settings(settings)
         if text and text != self._safety and (self._safety or len(image.brokers) > 1):
             self._safety = text
-            level: Level = "warning" if any(setting.overruled for setting in image.safety.values()) else "info"
+            level: Level = "warning" if any(setting.overruled for setting in settings.values()) else "info"
             self._add_event(level, "safety.adopted", f"all nodes use the safest settings that any node has: {text}")
 
     def on_metadata_record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:

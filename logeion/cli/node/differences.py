@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, SAFETY_VERSION, format_nodes
+from logeion.actors.metadata.safety import FLUSH, MIN_ISR, POLICY, RANKS, RETENTIONS, SAFETY_VERSION, format_nodes
 from logeion.actors.settings.as_typed import normalize_value
 from logeion.cli.node.diagnosis import Finding
 from logeion.log.config import TOPIC_CONFIGS
@@ -32,6 +32,8 @@ def find_setting_differences(described: Mapping[int, Mapping[str, str]]) -> Iter
     if adopted:
         yield Finding("cluster", "safety", "ok", f"all nodes use {adopted}")
     for key in (*TOPIC_CONFIGS, *COMPARED):
+        if key in (*RETENTIONS, POLICY):
+            continue  # the cluster itself reconciles these
         nodes: dict[str, list[int]] = defaultdict(list)
         for node, file in files.items():
             if key in file:
@@ -54,4 +56,5 @@ def _startup_settings(rows: Mapping[str, str]) -> dict[str, str]:
     given = {MIN_ISR: "not set", FLUSH: rows["logeion.storage.flush"]}
     given |= normalize_value("configs", dict[str, str], rows[TOPIC_DEFAULTS])
     of_topics = {key: row.format_value(given.get(key, row.default)) for key, row in TOPIC_CONFIGS.items()}
-    return of_topics | {key: rows[f"logeion.{key}"] for key in COMPARED if f"logeion.{key}" in rows}
+    others = {key: rows[f"logeion.{key}"] for key in COMPARED if f"logeion.{key}" in rows}
+    return of_topics | others | {"acls.enabled": others.get("acls.enabled") or "false"}

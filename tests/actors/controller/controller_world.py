@@ -33,7 +33,7 @@ class World:
         ids = (f"{number:032x}" for number in count(1))
         self.now = 1000.0
         self.machine = ControllerMachine(
-            Defaults(voters=voters),
+            Defaults(voters=tuple(range(1, voters + 1))),
             lambda: next(ids),
             MetadataImage(file or {}),
             settings or Settings(rebalance_s=0, together_s=0),
@@ -94,6 +94,8 @@ class World:
         boot: str = "boot",
         clean: bool = False,
         features: dict[str, list[int]] = SUPPORTED,
+        safety: dict[str, str] | None = None,
+        lacks_acls: bool = False,
     ) -> m.Message:
         known = self.image.brokers.get(node)
         reply = self.ask(
@@ -107,6 +109,8 @@ class World:
                 clean=clean,
                 boot_id=boot,
                 features=features,
+                safety=safety or {},
+                lacks_acls=lacks_acls,
             )
         )
         if isinstance(reply, m.NodeRegistered):

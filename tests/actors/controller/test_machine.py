@@ -144,7 +144,7 @@ def test_nodes_that_are_away_count_for_the_replication_factor_that_nobody_gave(i
 def test_a_new_topic_waits_for_all_its_replicas_while_the_cluster_starts_but_not_for_ever(
     internal: bool, code: int
 ) -> None:
-    cluster = Cluster(1, Defaults(voters=3, replication_factor=0))
+    cluster = Cluster(1, Defaults(voters=(1, 2, 3), replication_factor=0))
 
     def answer(now: float, factor: int = 0 if internal else -1) -> int:
         """The replication factor it would get, or minus the code."""
@@ -157,13 +157,25 @@ def test_a_new_topic_waits_for_all_its_replicas_while_the_cluster_starts_but_not
     assert answer(100.0, factor=1) == 1, "whoever says how many gets them"
     cluster.ask(registration(2))
     assert answer(100.1 + NODES_AWAITED_S / 2) == -code
-    assert answer(100.1 + NODES_AWAITED_S) == 2, "the third one may be gone for good"
+    assert answer(100.1 + NODES_AWAITED_S) == 3, "its replica waits for the third one"
     cluster.ask(registration(3))
     assert answer(100.2) == 3
 
 
+def test_a_voter_that_has_not_started_gets_replicas_only_where_the_other_nodes_are_too_few() -> None:
+    cluster = Cluster(2, Defaults(voters=(1, 2, 3)))
+    assert cluster.create("three", partitions=2, replication_factor=3).code == 0
+    assert cluster.change(m.CreatePartitions(topics=[m.GrowTopic(name="three", count=3)]))[0].code == 0
+    assert [(state.replicas[2], sorted(state.isr)) for state in cluster.image.partitions()] == [(3, [1, 2])] * 3
+    assert cluster.create("four", replication_factor=4).code == Code.INVALID_REPLICATION_FACTOR
+    cluster.create("two", partitions=4, replication_factor=2)
+    cluster.register(4)
+    cluster.create("later", partitions=4, replication_factor=3)
+    assert sum(3 in state.replicas for state in cluster.image.partitions()) == 3
+
+
 def test_where_one_node_is_all_there_is_nothing_waits() -> None:
-    cluster = Cluster(1, Defaults(voters=1))
+    cluster = Cluster(1, Defaults(voters=(1,)))
     wanted = m.TopicToCreate(name="__consumer_offsets", replication_factor=0)
     [result] = cluster.change(m.CreateTopics(topics=[wanted], internal=True))
     assert (result.code, result.replication_factor) == (0, 1)
