@@ -87,6 +87,8 @@ async def delete_tier_objects(context: Context, prefix: str) -> bool:
                 await _fence_manifest(context, folder)
                 await context.store.delete(keys)
                 found = True
+        if len(page) < stores.PAGE_MAX:
+            break
         after = page[-1].key
     return found
 

@@ -103,4 +103,6 @@ async def _delete_matching_objects(
             if (await claim.remote.read_manifest())[0] != claim.stored:
                 raise ConflictError(f"{prefix}{names.MANIFEST} has changed")
             await store.delete(keys)
+        if len(page) < stores.PAGE_MAX:
+            break
         after = page[-1].key

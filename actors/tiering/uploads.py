@@ -125,6 +125,8 @@ class Uploader:
             and (page := await self.remote.store.list(prefix, after=after, limit=PAGE_MAX))
         ):
             missing -= {listed.key.removeprefix(prefix) for listed in page}
+            if len(page) < PAGE_MAX:
+                break
             after = page[-1].key
         if missing:
             upload.written -= missing

@@ -171,6 +171,8 @@ def _to_store_error(error: Exception, *, conflict: bool) -> StoreError:
     text = str(error)
     named = re.search(r'(?:<Code>|\bcode: ")([A-Za-z]{1,60})[<"]', text)
     code = named[1] if named else ""
+    if code == "AccessDenied" and re.search(r"\bkms:[A-Z]", text):
+        return StoreError(f"the bucket's KMS key is denied; allow kms:GenerateDataKey and kms:Decrypt on it ({code})")
     if code in MEANINGS:
         return StoreError(f"{MEANINGS[code]} ({code})")
     if code == "InvalidRequest" and re.search(r"(?i)content-md5|checksum", text):

@@ -73,7 +73,8 @@ class ObjectStore(Protocol):
     async def list(self, prefix: str, *, after: str = "", limit: int = PAGE_MAX) -> Sequence[Listed]:
         """The first objects below ``prefix`` whose keys are greater than ``after``, in the order of their keys.
 
-        ``prefix`` is empty or ends with a slash. A page of fewer than ``limit`` objects is the last.
+        ``prefix`` is empty or ends with a slash. A page of fewer than ``limit`` objects is the last. Do not
+        wait for an empty one: a folder's object is listed without its slash, and so comes again after its own key.
         """
 
 

@@ -31,6 +31,7 @@ from logeion.cli.node.doctor import run_checks
 from logeion.errors import ConfigError
 from logeion.tiering.directory import PARTIAL, DirectoryStore
 from logeion.tiering.probe import PROBES, probe
+from logeion.tiering.s3 import _to_store_error
 from logeion.tiering.stores import ConflictError, MissingObjectError, ObjectStore, StoreError, iter_objects
 from logeion.tiering.threaded import THREADS
 from tests.harness.broker import running_broker
@@ -430,3 +431,9 @@ async def test_a_store_that_hides_missing_objects_fails_the_probe(tmp_path: Path
 
     with pytest.raises(StoreError, match="must answer NoSuchKey"):
         await probe(Hiding(tmp_path))
+
+
+@pytest.mark.parametrize(("action", "advice"), [("kms:GenerateDataKey", "KMS key"), ("s3:PutObject", "PutObject")])
+def test_a_denial_names_the_permissions_that_are_missing(action: str, advice: str) -> None:
+    said = f"<Code>AccessDenied</Code><Message>User: ann is not authorized to perform: {action} on resource</Message>"
+    assert advice in str(_to_store_error(OSError(said), conflict=False))

@@ -6,6 +6,7 @@ import asyncio
 import os
 import random
 from collections.abc import Iterator
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
@@ -15,7 +16,7 @@ from logeion.actors import messages as m
 from logeion.actors.metadata.features import OFFERED_WITH_STORE
 from logeion.actors.metadata.image import BrokerRegistered
 from logeion.actors.metadata.tiers import TierEnded
-from logeion.actors.tiering import machine
+from logeion.actors.tiering import machine, sweeps
 from logeion.actors.tiering.removals import Removals, delete_tier_objects
 from logeion.log.disk import gaps
 from logeion.log.formats import names as log_names
@@ -496,6 +497,32 @@ def test_a_removal_waits_until_a_damaged_manifest_is_deleted(rig: Rig, leader: H
     del rig.bucket.objects[MANIFEST]
     rig.run()
     assert (rig.bucket.objects, asked.called) == ({}, True)
+
+
+def test_the_object_of_a_folder_ends_no_deletion_in_a_loop(rig: Rig, leader: Host) -> None:
+    """obstore lists such an object without its slash."""
+    list_objects, listings = rig.bucket.list, []
+
+    async def list_with_folder(prefix: str, *, after: str = "", limit: int = stores.PAGE_MAX) -> list[stores.Listed]:
+        listings.append(after)
+        assert len(listings) < 1000, "a listing does not end"
+        page = list(await list_objects(prefix, after=after, limit=limit))
+        return page if len(page) == limit or not after else [*page, stores.Listed(after, 0, 0)]
+
+    leader.write(6)
+    rig.run()
+    second = Host(rig).copy(leader.become(""), 10).become("leader")
+    second.write(6)
+    rig.run()
+    with mock.patch.object(rig.bucket, "list", list_with_folder):
+        claim = SimpleNamespace(remote=rig.remote, stored=rig.manifest)
+        keeps_all = mock.AsyncMock(return_value=False)
+        rig.loop.run_until_complete(sweeps._delete_matching_objects(claim, "", 10**9, keeps_all))
+        assert keeps_all.called
+        second.become("")
+        removals, asked = remover(rig)
+        rig.run(30)
+    assert (rig.bucket.objects, asked.called, removals.current_errors()) == ({}, True, [])
 
 
 def test_an_older_generation_removes_nothing(rig: Rig, leader: Host) -> None:
