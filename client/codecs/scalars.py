@@ -9,11 +9,11 @@ import copy
 from contextlib import suppress
 from datetime import MAXYEAR, MINYEAR, datetime, timedelta
 from enum import Enum
-from typing import Any
+from typing import Any, get_origin
 
 import msgspec
 
-from .hints import field_type_hints
+from .hints import field_type_hints, union_members
 
 _COLLECTIONS = (list, tuple, set, frozenset)
 _PLAIN = frozenset({type(None), bool, int, float, str, bytes, datetime, timedelta})
@@ -31,14 +31,18 @@ class PlainCopy:
     def __init__(self, given: Any) -> None:
         # The path of the first part of each other class, by the end of the class's name.
         self._others: dict[str, str] = {}
+        # The path of the first field that has pandas' NaN in place of None.
+        self._missing: str | None = None
         self.value: Any = given
         with suppress(RecursionError):
             self.value = self._convert(given, "")
 
     def explain_refusal(self, root: str, error: Exception) -> str | None:
-        """The field and the repair, if this is msgspec's error for a class that it does not know."""
+        """The field and the repair, for pandas' missing values and for a class that msgspec does not know."""
+        if self._missing is not None:
+            return f"{root}{self._missing}: NaN does not fit the declared type; {_ADVICE['NAType']}"
         for name, path in self._others.items():
-            if str(error).endswith((f" {name} is unsupported", f".{name} is unsupported")):
+            if name == "NaTType" or str(error).endswith((f" {name} is unsupported", f".{name} is unsupported")):
                 advice = _ADVICE.get(name, "convert it to the declared type")
                 return f"{root}{path}: the {name} cannot be encoded; {advice}"
         return None
@@ -57,6 +61,9 @@ class PlainCopy:
         if (fields := field_type_hints(kind)) is not None:
             old = {name: getattr(value, name, None) for name in fields}
             new = {name: self._convert(part, f"{path}.{name}") for name, part in old.items()}
+            for name, part in new.items():
+                if self._missing is None and type(part) is float and part != part and _excludes_floats(fields[name]):
+                    self._missing = f"{path}.{name}"
             changes = {name: part for name, part in new.items() if part is not old[name]}
             return _replace_fields(value, changes) if changes else value
         if kind in _COLLECTIONS:
@@ -66,6 +73,11 @@ class PlainCopy:
             self._others.setdefault(kind.__name__, path)
             return value
         return plain
+
+
+def _excludes_floats(hint: Any) -> bool:
+    kinds = (get_origin(member) or member for member in union_members(hint))
+    return all(isinstance(kind, type) and kind is not Any and not issubclass(float, kind) for kind in kinds)
 
 
 def _replace_fields(value: Any, changes: dict[str, Any]) -> Any:

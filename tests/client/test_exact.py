@@ -343,6 +343,17 @@ def test_other_values_of_pandas_and_numpy_are_refused_by_their_field():
             assert "field" in str(refused.value) or "$[0]" in str(refused.value)
 
 
+@pytest.mark.second_tier
+@pytest.mark.parametrize("codec", ["json", "msgpack", "avro"])
+def test_a_missing_value_of_pandas_gets_the_same_advice_in_each_codec(codec: str) -> None:
+    import pandas as pd
+
+    for kind, given in ((str | None, math.nan), (int | None, np.float64("nan")), (datetime | None, pd.NaT)):
+        holder = dataclasses.make_dataclass("Holder", [("field", kind)])
+        with pytest.raises(TypeError, match=r"Holder\.field: .*; use None for a missing value$"):
+            back(holder, holder(given), codec)
+
+
 def test_a_deep_value_that_is_refused_still_raises_a_type_error():
     deep = []
     for _ in range(600):
