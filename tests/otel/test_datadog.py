@@ -186,6 +186,8 @@ def test_the_check_stays_under_its_limit_and_a_monitor_sees_a_finding_until_it_i
     for result in map(scrape, (findings, lags)):
         assert len(result["series"]) < 150 and not result["warnings"]
 
+    (alive,) = re.findall(r"max:([\w.]+)\{\*\} < 1`", PAGE)
+    assert [value for name, _, value in scrape(findings)["series"] if name == alive] == [1]
     assert len(MONITORS) == 2 and "kind:retention_stalled" not in find_alerts()
     client.admin.create_topic("early", partitions=1, configs={"message.timestamp.after.max.ms": str(2**62)})
     with client.producer() as producer:
