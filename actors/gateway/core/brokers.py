@@ -11,6 +11,8 @@ from logeion.wire.quick_produce import Produce, ProducedBatch
 from ...metadata.image import PartitionChanged
 from ...runtime.cluster.cluster_view import ClusterView
 
+# The first versions whose responses have room for addresses.
+PRODUCE_HINTS_SINCE, FETCH_HINTS_SINCE = 10, 16
 # What has room for a partition's leader, and for the addresses of leaders.
 Result = ProducedBatch | FetchedPartition | apis.ShareFetchPartitionData | apis.ShareAcknowledgePartitionData
 Response = Produce | Fetched | apis.ShareFetchResponse | apis.ShareAcknowledgeResponse

@@ -25,7 +25,7 @@ from logeion.wire.quick_produce import Produce, ProducedBatch
 from ...lanes.cluster_port import is_port_refusing
 from ...metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.brokers import Endpoint, broker_endpoints
+from ..core.brokers import FETCH_HINTS_SINCE, PRODUCE_HINTS_SINCE, Endpoint, broker_endpoints
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -39,8 +39,6 @@ FENCING_S = 0.25
 PROBE_S = 0.25
 # How long a connection may take to get a hint. A consumer's fetch waits for up to 0.5 s.
 HINT_S = 0.6
-# The first versions whose responses have room for addresses.
-PRODUCE_HINTS_SINCE, FETCH_HINTS_SINCE = 10, 16
 # Nodes close their connections in turn: a client that loses all at once discards all brokers.
 TURN_S, TURNS = 0.6, 4
 # How long a producer that gets acknowledgements must have been quiet before its connection is closed.

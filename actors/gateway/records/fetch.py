@@ -39,7 +39,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.confirmation import PROMPT_S
 from ...runtime.cluster.permissions import READ, TOPIC
 from ...storage.remote_view import RemoteReadError
-from ..core.brokers import add_leader_hint
+from ..core.brokers import FETCH_HINTS_SINCE, add_leader_hint
 from ..core.pace import SMALL, iter_yielding, run_generator_time_sliced, start_time_slicing
 from ..core.requests import max_items_per_request
 from ..port.connection import Exchange
@@ -441,7 +441,9 @@ class _Reading:
     def _set_partition_error(self, result: FetchedPartition, error: errors.KafkaError, route: Route | None) -> None:
         self.failed = True
         result.error_code = error.code
-        if route is not None and error.code == errors.NotLeaderOrFollowerError.code:
+        # Older versions have no room for the leader's address, and a client may have forgotten that node.
+        has_room = self.call.exchange.header.api_version >= FETCH_HINTS_SINCE
+        if has_room and route is not None and error.code == errors.NotLeaderOrFollowerError.code:
             cluster, local = self.call.cluster, self.call.exchange.connection.local
             add_leader_hint(cluster, local, route.topic.partitions.get(result.partition_index), result, self.response)
 

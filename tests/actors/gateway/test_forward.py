@@ -432,7 +432,10 @@ def test_what_was_sent_behind_a_batch_that_was_not_confirmed_does_not_go_to_the_
     in_world(body)
 
 
-def test_a_parked_fetch_is_told_at_once_who_leads_now(in_world: Any) -> None:
+@pytest.mark.parametrize("version", [15, 16, FETCH_VERSION])
+def test_a_parked_fetch_is_told_at_once_who_leads_now_if_it_has_room_for_the_address(
+    in_world: Any, version: int
+) -> None:
     async def body(world: World) -> None:
         await world.leader(world.here, 3)
         client = await world.client()
@@ -440,12 +443,15 @@ def test_a_parked_fetch_is_told_at_once_who_leads_now(in_world: Any) -> None:
             topic_id=ORDERS, partitions=[apis.FetchPartition(partition=0, partition_max_bytes=1000)]
         )
         await client.ask(
-            FETCH, FETCH_VERSION, apis.FetchRequest(max_wait_ms=20_000, min_bytes=1, max_bytes=1000, topics=[asked])
+            FETCH, version, apis.FetchRequest(max_wait_ms=20_000, min_bytes=1, max_bytes=1000, topics=[asked])
         )
         await until(lambda: len(world.gateway.partitions.parked_fetches))
         world.lead(2, 4)
         await until(lambda: client.answers)
         [row] = client.answers[0].responses[0].partitions
+        if version < 16:
+            assert (row.error_code, row.current_leader) == (NOT_LEADER, None)
+            return
         assert (row.error_code, row.current_leader.leader_id, row.current_leader.leader_epoch) == (NOT_LEADER, 2, 4)
         assert [end.node_id for end in client.answers[0].node_endpoints] == [2]
 
