@@ -81,7 +81,7 @@ def cluster(folder: Path) -> Figures:
         create_replicated(running, "hung", 1)
         waits = hang(running, "hung-0")
         yield "acks=all while a follower hangs", waits.acks_all_ms / 1000, HELD_MAX_S
-        yield "p99 of acks=1 and of fetches meanwhile", max(waits.acks_1_p99_ms, waits.fetch_p99_ms) / 1000, 0.5
+        yield "p99 of fetches meanwhile", waits.fetch_p99_ms / 1000, 0.5
         for name, faults in SLICES.items():
             (folder / name).mkdir()
             gaps = under_faults(running, folder / name, f"faults-of-{name}", faults, len(name), per_second=500).gaps

@@ -19,7 +19,7 @@ def leader_socket_name(topic_id: str, partition: int) -> str:
 
 
 class Append(Message, frozen=True, kw_only=True):
-    """Gateway to Partition: append the payload, one record batch, in this epoch; ``acks`` is -1, 0 or 1.
+    """Gateway to Partition: append the payload, one record batch, in this epoch. Any ``acks`` but 0 means all.
 
     A ``writer`` is refused unless its ``incarnation`` is the one that last sent ``OpenWriter``. Once its batch is
     refused for lack of replicas or disk space, so are its later batches with the same ``attempt``, unless that is 0.
@@ -40,7 +40,7 @@ class Append(Message, frozen=True, kw_only=True):
 
 
 class Appended(Message, frozen=True, kw_only=True):
-    """Partition to Gateway: the batch is appended at ``base_offset``, and as durable as ``acks`` asked for.
+    """Partition to Gateway: the batch is appended at ``base_offset``, and committed unless ``acks`` is 0.
 
     ``differs``: the log may have other bytes there than those sent, apart from their offset and epoch.
     """

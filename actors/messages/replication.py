@@ -36,7 +36,7 @@ class Slice(Message, frozen=True, kw_only=True):
     the Controller must hear of it before this replica cuts committed records. ``epoch_gap``: see ``PartitionChanged``.
     ``journal``: the log may use its worker's journal. ``tier_id`` is empty unless the topic is tiered.
     ``adding``: a reassignment is adding this replica. ``stopping``: the replicas whose nodes are shutting down, and are
-    not fenced.
+    not fenced. ``adding_count``: how many of ``replicas`` a reassignment is adding.
     """
 
     topic_id: str
@@ -59,6 +59,7 @@ class Slice(Message, frozen=True, kw_only=True):
     tier_id: str = ""
     adding: bool = False
     stopping: tuple[int, ...] = ()
+    adding_count: int = 0
 
 
 class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -159,6 +159,18 @@ class PartitionChanged(MetadataEntry, frozen=True, kw_only=True):
         """Whether the end of this node's log is known."""
         return any(end.node == node for end in self.ends)
 
+    def is_under_min_isr(self, min_insync: int) -> bool:
+        """Whether too few replicas are in sync for the leader to acknowledge records."""
+        return len(self.isr) < needed_in_sync(min_insync, self.replicas, len(self.adding), self.elr)
+
+
+def needed_in_sync(min_insync: int, replicas: Sequence[int], adding: int, elr: Sequence[int]) -> int:
+    """How many replicas must be in sync for the high watermark to move (docs/internals/replication.md, L3).
+
+    The ``adding`` replicas of a reassignment count only while there is an ELR, which must keep all committed records.
+    """
+    return min(min_insync, len(replicas) - (0 if elr else adding))
+
 
 class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
     """One configuration key of a resource; without a value, the key returns to its default.
@@ -535,7 +547,7 @@ class MetadataImage:
         found = []
         for topic in self.topics.values():
             least = self.min_isr(topic.name)
-            found += [state for state in topic.partitions.values() if len(state.isr) < min(least, len(state.replicas))]
+            found += [state for state in topic.partitions.values() if state.is_under_min_isr(least)]
         return found
 
     def reassigning_partitions(self) -> list[PartitionChanged]:

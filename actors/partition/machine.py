@@ -24,12 +24,13 @@ The rules, which docs/internals/replication.md explains under "The leader":
   smaller than ``min.insync.replicas`` (strict min ISR, KIP-966);
 * the watermark also waits for followers that are about to join the ISR, and for
   ``FollowerTracker.may_commit_earlier_epochs``;
-* acks=all is answered when the watermark has passed the batch, and so is a duplicate of a batch that is not yet
-  committed; acks=1 when the leader's durable end has passed it; acks=0 after the write, to the Gateway only;
+* a batch is answered when the watermark has passed it, and so is a duplicate of a batch that is not yet committed;
+  only acks=0 is answered after the write, to the Gateway;
 * each lane has at most one waiting ``Watch``, which gets the newest state when the watermark passes its offset;
 * a writer that opens a session fences its older incarnations: their appends are refused from then on
   (docs/design/groups.md#one-writer-for-each-group);
-* after a planned move the leader refuses appends, but resigns only when its in-sync followers have its whole log;
+* after a planned move the leader refuses appends, but resigns only when its in-sync followers have its whole log,
+  so that it can still acknowledge what it has written;
 * followers: see ``progress``.
 """
 
@@ -50,14 +51,13 @@ from .progress import CHECK_S, FollowerTracker, Offsets
 
 ACKS_ALL: Final = -1
 ACKS_NONE: Final = 0
-ACKS_LEADER: Final = 1
 # The maximum number of writers with closed lanes that are remembered by name.
 CLOSED_WRITERS_MAX: Final = 16
 
 
 @final
 class _Waiter:
-    """An append that is written but not yet as durable as asked. It waits for the offset ``end``."""
+    """An append that is written but not yet committed. It waits for the offset ``end``."""
 
     def __init__(self, end: int, ticket: Ticket, deadline: float, answer: Appended) -> None:
         self.end = end
@@ -114,10 +114,8 @@ class Machine:
         # Whether a newer leader epoch is known. After a planned move the leader goes on serving ``_successors``.
         self._is_replaced = False
         self._successors: list[int] | None = None
-        # Appends with acks=all wait for the high watermark, and those with acks=1 for the leader's durable end. Both
-        # lists are ordered by end.
+        # The appends that wait for the high watermark, ordered by end.
         self._committing: list[_Waiter] = []
-        self._persisting: list[_Waiter] = []
         # Each lane's waiting ``Watch``, and the offset that the high watermark must pass.
         self._watches: dict[Hashable, tuple[Ticket, int]] = {}
         # The newest incarnation of each writer that opened a session in this epoch.
@@ -196,14 +194,11 @@ class Machine:
             return _fenced_writer_error(item.writer, item.incarnation)
         if item.attempt and self._refused_attempts.get(item.writer) == item.attempt:
             return errors.NotEnoughReplicasError("an earlier batch was refused for lack of replicas or disk space")
-        if item.acks == ACKS_ALL:
-            if len(self.progress.isr.committed) < self.progress.min_isr:
-                self._record_refused_attempt(item)
-                return errors.NotEnoughReplicasError(
-                    f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed"
-                )
-        elif item.acks not in (ACKS_NONE, ACKS_LEADER):
-            return errors.InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
+        if item.acks != ACKS_NONE and len(self.progress.isr.committed) < self.progress.min_isr:
+            self._record_refused_attempt(item)
+            return errors.NotEnoughReplicasError(
+                f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed"
+            )
         return None
 
     def _record_refused_attempt(self, item: Mail) -> None:
@@ -233,7 +228,7 @@ class Machine:
                 effects.append(Answer(item.ticket, answer))
             else:
                 waiter = _Waiter(result.last_offset + 1, item.ticket, item.deadline, answer)
-                _insert_waiter_by_offset(self._committing if item.acks == ACKS_ALL else self._persisting, waiter)
+                _insert_waiter_by_offset(self._committing, waiter)
         if end > self.offsets.end:
             before, self.offsets.end = self.offsets.end, end
             if self.progress.followers:
@@ -280,7 +275,7 @@ class Machine:
     @property
     def has_pending_appends(self) -> bool:
         """Whether an append waits for its answer."""
-        return bool(self._committing or self._persisting)
+        return bool(self._committing)
 
     def set_flush_before_ack(self, durable: bool, now: float) -> list[Effect]:
         """The topic's ``logeion.flush`` has changed."""
@@ -318,7 +313,7 @@ class Machine:
         if self.progress.resigned or slice.applied < self.progress.slice.applied or slice.leader_epoch < self.epoch:
             return effects
         if slice.leader_epoch > self.epoch or slice.leader != self.progress.node:
-            return self._hand_over(handover_followers(self.progress.node, slice), now)
+            return self._hand_over(handover_followers(self.progress.slice, slice), now)
         self.progress.on_slice_changed(effects, slice, now)
         self._on_isr_changed(effects, now)
         return effects
@@ -330,7 +325,7 @@ class Machine:
             return effects
         if isinstance(result, PartitionAltered) and result.leader_epoch > self.epoch:
             # The change has cost us the leadership; the slice that says so is on its way.
-            return self._hand_over(result.isr, now)
+            return self._hand_over(sorted({*result.isr, *self.isr}), now)
         self.progress.on_isr_response(number, result, now)
         self._on_isr_changed(effects, now)
         return effects
@@ -371,14 +366,13 @@ class Machine:
 
     def _expire_appends(self, effects: list[Effect], now: float) -> None:
         """Fail the appends whose client has given up waiting; their records stay (replication.md, L6)."""
-        for waiters in (self._committing, self._persisting):
-            late = [waiter for waiter in waiters if waiter.deadline <= now]
-            if late:
-                waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
-                error = errors.RequestTimedOutError(
-                    f"written, but not acknowledged by the in-sync replicas {sorted(self.isr)} in time"
-                )
-                effects.extend(Answer(waiter.ticket, make_refusal(error, self.epoch)) for waiter in late)
+        late = [waiter for waiter in self._committing if waiter.deadline <= now]
+        if late:
+            self._committing = [waiter for waiter in self._committing if waiter.deadline > now]
+            error = errors.RequestTimedOutError(
+                f"written, but not acknowledged by the in-sync replicas {sorted(self.isr)} in time"
+            )
+            effects.extend(Answer(waiter.ticket, make_refusal(error, self.epoch)) for waiter in late)
 
     # Readers --------------------------------------------------------------------------------------------------------
 
@@ -521,14 +515,11 @@ class Machine:
                 effects.append(Notify(ticket))
 
     def _commit_and_acknowledge(self, effects: list[Effect], now: float) -> None:
-        """Advance the high watermark. Then answer acks=1 up to the durable end, and acks=all up to the watermark."""
+        """Advance the high watermark. Then answer the appends below it."""
         if self.progress.resigned:
             return
         self._advance_watermark(effects, now)
-        own, committed = self._durable_end(), self.offsets.high_watermark
-        if self._persisting:
-            for waiter in _pop_satisfied_waiters(self._persisting, own):
-                effects.append(Answer(waiter.ticket, waiter.answer))
+        committed = self.offsets.high_watermark
         if not self._committing or self._committing[0].end > committed:
             return
         short = len(self.progress.isr.committed) < self.progress.min_isr
@@ -561,9 +552,8 @@ class Machine:
         error = self.leader_epoch_error(self.epoch)
         assert error is not None
         answer = make_refusal(error, self.epoch)
-        for waiters in (self._persisting, self._committing):
-            effects.extend(Answer(waiter.ticket, answer) for waiter in waiters)
-            waiters.clear()
+        effects.extend(Answer(waiter.ticket, answer) for waiter in self._committing)
+        self._committing.clear()
         effects.extend(Answer(ticket, answer) for ticket, _offset in self._watches.values())
         self._watches.clear()
         effects.append(Resigned())

@@ -44,6 +44,7 @@ from ..messages import (
     Slice,
     Watermark,
 )
+from ..metadata.image import needed_in_sync
 from .effects import Drop, Effect, GiveUp, ProposeIsr, SendLog, Tell
 from .followers import NEVER, Follower
 from .isr import Isr
@@ -365,7 +366,10 @@ class FollowerTracker:
         self._update_min_isr()
 
     def _update_min_isr(self) -> None:
-        self.min_isr = min(max(self._min_insync, self.isr.min_insync), len(self.slice.replicas))
+        slice = self.slice
+        # An answer that has overtaken its slice does not tell the ELR.
+        adding = slice.adding_count if slice.partition_epoch >= self.isr.partition_epoch else 0
+        self.min_isr = needed_in_sync(max(self._min_insync, self.isr.min_insync), slice.replicas, adding, slice.elr)
 
     def _add_followers(self, now: float) -> None:
         slice = self.slice

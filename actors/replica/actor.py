@@ -65,7 +65,7 @@ class ReplicaShell(LogShell[FollowerService]):
                 report=self.send_to_node,
                 syncs=self.syncs,
                 internal=spec.topic in INTERNAL_TOPICS,
-                on_elected=self.report_handover_done,
+                on_handed_over=self.report_handover_done,
             )
         )
 

@@ -89,8 +89,8 @@ class FollowerService:
     """Follows the partition's leader, and answers requests for the log's metrics.
 
     ``fatal`` is told the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process
-    share. The log of an ``internal`` topic may use more of a full disk. ``on_elected`` is called when this replica is
-    to lead, and needs nothing more from the old leader.
+    share. The log of an ``internal`` topic may use more of a full disk. ``on_handed_over`` is called when this replica
+    is to lead or to go, and needs nothing more from the old leader.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class FollowerService:
         report: Callable[[LogReport], object],
         syncs: SharedSyncs,
         internal: bool = False,
-        on_elected: Callable[[], object] = lambda: None,
+        on_handed_over: Callable[[], object] = lambda: None,
     ) -> None:
         loop = system.loop
         self.loop: asyncio.AbstractEventLoop = loop
@@ -119,7 +119,7 @@ class FollowerService:
         self._fatal = fatal
         self._dial = dial
         self._report = report
-        self._on_elected = on_elected
+        self._on_handed_over = on_handed_over
         self._lane: Lane | None = None
         self._dialling: asyncio.Task[None] | None = None
         self._dialled = 0
@@ -216,8 +216,9 @@ class FollowerService:
         self._on_slice_adopted()
 
     def _on_slice_adopted(self) -> None:
-        if self.machine.slice.leader == self.machine.node:
-            self._on_elected()
+        slice, node = self.machine.slice, self.machine.node
+        if slice.leader == node or node not in slice.replicas:
+            self._on_handed_over()
         else:
             self._connect_to_tiering()
 

@@ -309,7 +309,7 @@ class ReplicaMachine:
     def _awaits_old_leader(self, slice: Slice) -> bool:
         """Whether to fetch the rest of the old leader's log before this slice counts (H2)."""
         old = self.slice
-        if slice.leader_epoch == old.leader_epoch or self.node not in handover_followers(old.leader, slice):
+        if slice.leader_epoch == old.leader_epoch or self.node not in handover_followers(old, slice):
             return False
         if slice.leader == old.leader:
             # The leader starts again, because a replica is removed or because it has failed.

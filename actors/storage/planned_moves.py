@@ -1,7 +1,4 @@
-"""Which changes of a leader are planned, and who waits for whom (docs/internals/replication.md, H1 to H4). Pure.
-
-``slice`` is the partition's state in the new leader epoch.
-"""
+"""Which changes of a leader are planned, and who takes part (docs/internals/replication.md, H1 to H4). Pure."""
 
 from __future__ import annotations
 
@@ -15,9 +12,15 @@ HANDOVER_S: Final = 1.0
 HANDED_OVER: Final = "handed-over"
 
 
-def handover_followers(old_leader: int, slice: Slice) -> list[int]:
-    """The replicas that get the rest of the old leader's log. None do if that leader has failed."""
-    is_healthy = old_leader in slice.isr or old_leader in slice.stopping or old_leader not in slice.replicas
-    if old_leader < 0 or not is_healthy:
+def handover_followers(old: Slice, new: Slice) -> list[int]:
+    """The replicas that get the rest of the old epoch's log. None do if its leader has failed.
+
+    That leader acknowledges only what its own ISR has, so the members that leave as planned are among them.
+    """
+
+    def leaves_as_planned(node: int) -> bool:
+        return node in new.stopping or node not in new.replicas
+
+    if old.leader < 0 or not (old.leader in new.isr or leaves_as_planned(old.leader)):
         return []
-    return [node for node in slice.isr or slice.elr if node != old_leader]
+    return sorted({*(new.isr or new.elr), *filter(leaves_as_planned, old.isr)} - {old.leader})

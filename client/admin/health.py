@@ -134,6 +134,11 @@ class Health(msgspec.Struct, frozen=True):
         )
 
 
+def is_under_min_isr(partition: PartitionState, min_in_sync: int, adding: int) -> bool:
+    """Whether the partition refuses records. The ``adding`` replicas count only while there are eligible ones."""
+    return len(partition.in_sync) < min(min_in_sync, len(partition.replicas) - (0 if partition.eligible else adding))
+
+
 def evaluate_health(
     cluster: ClusterState,
     controller: int | None,
@@ -163,7 +168,9 @@ def evaluate_health(
         under_min_isr=tuple(
             partition
             for partition in partitions
-            if len(partition.in_sync) < min(min_in_sync.get(partition.topic, 1), len(partition.replicas))
+            if is_under_min_isr(
+                partition, min_in_sync.get(partition.topic, 1), adding.get((partition.topic, partition.partition), 0)
+            )
         ),
         under_replicated=tuple(
             partition for partition in partitions if len(partition.in_sync) < expected_isr_size(partition)

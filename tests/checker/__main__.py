@@ -22,7 +22,7 @@ from tests.checker.verdict import Config
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.checker", description=__doc__)
     parser.add_argument("histories", nargs="+", type=Path, metavar="HISTORY.jsonl")
-    parser.add_argument("--config", metavar="JSON", help='e.g. {"acks": "1"}; otherwise the config lines of the files')
+    parser.add_argument("--config", metavar="JSON", help='e.g. {"acks": "0"}; otherwise the config lines of the files')
     parser.add_argument("--out", type=Path, help="write the verdict here too, not only its head to standard output")
     parser.add_argument("--shard-mb", type=int, default=SHARD_BYTES >> 20, help="input held in memory at a time")
     arguments = parser.parse_args()

@@ -73,7 +73,7 @@ def test_a_history_that_does_not_reach_the_end_is_neither_good_nor_bad() -> None
 
 
 def test_the_two_readings_differ_where_the_specification_says() -> None:
-    sure, weak, no_idempotence = Config(), Config(acks="1"), Config(idempotent=False)
+    sure, weak, no_idempotence = Config(), Config(acks="0"), Config(idempotent=False)
 
     def bad(name: str, config: Config = sure, *traits: str) -> tuple[bool, bool]:
         finding = Finding(name, "x", "", traits=frozenset(traits))
@@ -91,6 +91,7 @@ def test_the_two_readings_differ_where_the_specification_says() -> None:
     assert bad("nonmonotonic-send", sure, "reassigned") == (True, False)
     for name in ("ack-rebind", "lost-write", "unseen", "missed-tail", "zombie-ack", "realtime-order", "stale-end"):
         assert bad(name, weak) == (False, False), name
+        assert bad(name, Config(acks="1")) == bad(name), name
     assert bad("duplicate", weak) == (True, True) and bad("duplicate", no_idempotence) == (False, False)
     assert bad("nonmonotonic-send", no_idempotence) == (False, False)
     assert bad("G1c") == (False, False) and bad("G1c", Config(transactions=True)) == (True, True)

@@ -94,14 +94,14 @@ def allowed(finding: Finding, config: Config, *, strict: bool) -> bool:
     name = finding.anomaly
     if name not in (STRICT if strict else JEPSEN):
         return True
-    sure = config.acks == "all"
+    sure = config.acks != "0"
     match name:
         case "int-send-skip" | "G0" | "G1c-ww":
             return True
         case "inconsistent-offsets" | "ack-rebind" | "lost-write" | "unseen" | "missed-tail" | "zombie-ack":
             return not sure
         case "stale-end" | "early-end":
-            # Readers see the high watermark as the end, and acks=1 does not wait for it.
+            # Readers see the high watermark as the end, and acks=0 does not wait for it.
             return not sure
         case "duplicate":
             return not config.idempotent

@@ -16,6 +16,7 @@ from tests.harness.peers import KAFKA_LIBS
 from tests.harness.polling import until
 from tests.harness.soak import soak
 from tests.harness.tools import marked
+from tests.hosts.plants import copy_with_bug
 from tests.soak import in_flight
 
 # Processes of a node that are no actors of its Supervisor.
@@ -66,7 +67,7 @@ def test_five_requests_in_flight_keep_their_order_when_the_leader_dies(cluster: 
 
 
 @pytest.mark.second_tier
-def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(tmp_path: Path) -> None:
+def test_a_hung_follower_holds_back_producers_alone_and_only_for_a_while(tmp_path: Path) -> None:
     """The lag that is allowed here is longer than a busy machine's pauses, and no answer waits for its disk."""
     settings = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "5000", "LOGEION_STORAGE__FLUSH": "os"}
     with running_cluster(tmp_path, environment=settings) as cluster:
@@ -77,15 +78,18 @@ def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(tmp_path
 
 
 @pytest.fixture
-def patient(tmp_path: Path) -> Iterator[Cluster]:
-    with running_cluster(tmp_path / "cluster", environment=PATIENT) as cluster:
+def careless(tmp_path: Path) -> Iterator[Cluster]:
+    """Nodes with a planted bug: the leader alone acknowledges acks=1."""
+    source = copy_with_bug("acks_1_waits_for_no_follower", tmp_path)
+    planted = {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1", "LOGEION_BUILD": "plain"}
+    with running_cluster(tmp_path / "cluster", environment=PATIENT | planted) as cluster:
         yield cluster
 
 
 @pytest.mark.release
-def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> None:
+def test_the_judge_sees_a_loss_of_records_with_acks_1(careless: Cluster, tmp_path: Path) -> None:
     """The positive control: the leader's node dies with records that its stopped followers never got."""
-    cluster = patient
+    cluster = careless
     create_replicated(cluster, "loses", 1)
     run = Run(cluster, tmp_path, "loses", 1)
 
@@ -104,7 +108,7 @@ def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> N
         cluster.kill_node(leader.node)
         in_process.run("chaos", "heal", "-b", cluster.listener(followers[0]))
 
-    judgement = soak(run, [kill_a_leader_that_is_ahead], per_second=300, acks="1", members=0)
+    judgement = soak(run, [kill_a_leader_that_is_ahead], per_second=300, members=0)
     found = judgement.findings.strict
     assert found["unseen"] or found["lost-write"], found
     # What the dead leader alone had was seen to go, and it is known in which epoch it was acknowledged.

@@ -1,7 +1,8 @@
-"""Leaders move between real nodes as planned, and each record that was acknowledged with acks=1 stays."""
+"""Leaders move between real nodes as planned, and each record of a producer without idempotence is there once."""
 
 import itertools
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -33,7 +34,6 @@ def produce_until(done, bootstrap, acked):
         if done.is_set():
             break
         producer.produce(TOPIC, b"%d" % number, partition=number % PARTITIONS, on_delivery=on_delivery)
-    # The acknowledgement of a last record with acks=all shows that all earlier ones can be read.
     assert producer.flush(60) == 0
     last = Producer({"bootstrap.servers": bootstrap, "log_level": 0})
     for partition in range(PARTITIONS):
@@ -44,13 +44,14 @@ def produce_until(done, bootstrap, acked):
 def read_values(bootstrap):
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "nobody", "enable.auto.commit": False})
     consumer.assign([TopicPartition(TOPIC, partition, 0) for partition in range(PARTITIONS)])
-    values, ended = set(), set()
+    values, ended = Counter(), set()
 
     def has_read_all():
         for message in consumer.consume(50_000, 0.1):
-            values.add(message.value())
             if message.value() == b"last":
                 ended.add(message.partition())
+            else:
+                values[message.value()] += 1
         return len(ended) == PARTITIONS
 
     try:
@@ -60,7 +61,7 @@ def read_values(bootstrap):
     return values
 
 
-def test_elections_a_reassignment_and_a_stop_lose_no_record_with_acks_1(tmp_path):
+def test_elections_a_reassignment_and_a_stop_lose_and_double_no_record(tmp_path):
     acked, done = set(), threading.Event()
     with served(tmp_path, "abc", SETTINGS, voters=3) as nodes, ThreadPoolExecutor(1) as pool:
         with RawClient(nodes.listener(1)) as client:
@@ -93,4 +94,5 @@ def test_elections_a_reassignment_and_a_stop_lose_no_record_with_acks_1(tmp_path
         finally:
             done.set()
         producing.result()
-        assert acked - read_values(nodes.bootstrap) == set()
+        stored = read_values(nodes.bootstrap)
+        assert (acked - stored.keys(), stored - Counter(acked)) == (set(), {})

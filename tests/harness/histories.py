@@ -168,7 +168,6 @@ class Run(Workload):
         members: int = 2,
         followers: int = 1,
         ends: float = 4.0,
-        acks: str = "all",
         **tuning: Any,
     ) -> None:
         """Both kinds of clients, each half of the load with a group of its own; returns when all of them work.
@@ -176,7 +175,7 @@ class Run(Workload):
         ``tuning`` are further ``Options`` of loads/common.py.
         """
         options = {"bootstrap": self.cluster.bootstrap, "topic": self.topic, "partitions": self.partitions}
-        options |= {"per_second": per_second / 2, "members": members, "followers": followers, "acks": acks}
+        options |= {"per_second": per_second / 2, "members": members, "followers": followers}
         options |= {"refused_per_second": REFUSED_PER_SECOND, "churn_s": CHURN_S}
         more = {"producers": 2, "request_ms": REQUEST_MS, "group": f"{self.topic}-confluent", "ends_per_second": ends}
         if members:

@@ -1,7 +1,7 @@
-"""A follower that hangs: how long acks=all waits for it, and that acks=1 and fetches do not.
+"""A follower that hangs: how long a producer waits for it, and that fetches do not.
 
-A Replica is stopped for longer than replica.lag.time.max.ms while one record after the other is sent with acks=all and
-with acks=1, and what is committed is fetched. The figures are the longest waits of each.
+A Replica is stopped for longer than replica.lag.time.max.ms while one record after the other is sent, and what is
+committed is fetched. The figures are the longest waits of each.
 """
 
 from __future__ import annotations
@@ -21,14 +21,12 @@ STOPPED_S = 3.0
 
 
 class Waits(NamedTuple):
-    """The longest waits in milliseconds while the follower hung, and the 99th percentile of two that must not wait."""
+    """The longest waits in milliseconds while the follower hung, and the 99th percentile of the fetches."""
 
     acks_all_ms: float
-    acks_1_ms: float
-    acks_1_p99_ms: float
     fetch_ms: float
     fetch_p99_ms: float
-    # The answers to acks=1 or to fetches, whichever are fewer, during the longest wait of acks=all.
+    # The answers to fetches during the longest wait of acks=all.
     answered_meanwhile: int
 
 
@@ -70,20 +68,17 @@ def hang(cluster: Cluster, key: str) -> Waits:
     address = cluster.listener(leader.node)
     record = batch(1, b"x" * 100)
 
-    def produce(acks: int) -> Callable[[RawClient], None]:
-        def ask(client: RawClient) -> None:
-            client.produce(topic, int(number), record, acks=acks)
-            client.must_be_acked(topic)
-
-        return ask
+    def produce(client: RawClient) -> None:
+        client.produce(topic, int(number), record)
+        client.must_be_acked(topic)
 
     def fetch(client: RawClient) -> None:
         assert client.fetch(topic, int(number), 0, 1000)
 
     follower = cluster.actors("replica", name=key)[0]
     with RawClient(address) as client:
-        produce(-1)(client)
-    asking = [Asking(address, ask) for ask in (produce(-1), produce(1), fetch)]
+        produce(client)
+    asking = [Asking(address, ask) for ask in (produce, fetch)]
     until(lambda: all(len(asker.waits) > 50 or asker.error for asker in asking), 20, "answers")
     for asker in asking:
         asker.waits.clear()
@@ -91,10 +86,10 @@ def hang(cluster: Cluster, key: str) -> Waits:
     over = time.monotonic() + STOPPED_S
     until(lambda: asking[0].error or any(began > over for began, _ in asking[0].waits), 30, "acks=all goes on")
     cluster.resume_all()
-    acks_all, acks_1, fetches = (asker.end() for asker in asking)
+    acks_all, fetches = (asker.end() for asker in asking)
     held, freed = asking[0].waits[acks_all.index(max(acks_all))]
-    meanwhile = min(sum(held < began and end < freed for began, end in asker.waits) for asker in asking[1:])
-    return Waits(max(acks_all), max(acks_1), _p99(acks_1), max(fetches), _p99(fetches), meanwhile)
+    meanwhile = sum(held < began and end < freed for began, end in asking[1].waits)
+    return Waits(max(acks_all), max(fetches), _p99(fetches), meanwhile)
 
 
 def _p99(waits: list[float]) -> float:

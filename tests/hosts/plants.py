@@ -37,8 +37,12 @@ PLANTS = {
     "acknowledges_before_the_sync": Plant(
         "power_all", (LEADER, FOLLOWER), "return self.synced_end if self.durable else ", "return "
     ),
-    "acknowledges_before_the_followers": Plant(
-        "split_halves", (LEADER,), "self._committing if item.acks == ACKS_ALL else self._persisting", "self._persisting"
+    "acknowledges_before_the_followers": Plant("split_halves", (LEADER,), "if item.acks == ACKS_NONE:", "if True:"),
+    "acks_1_waits_for_no_follower": Plant(
+        "split_halves",
+        ("actors/gateway/records/links.py",),
+        "(epoch, held.acks, call",
+        "(epoch, min(call.acks, 0), call",
     ),
     "acknowledges_at_the_time_out": Plant(
         "split_halves",
@@ -93,13 +97,19 @@ def patched(plant: Plant) -> dict[str, str]:
     return {name: text.replace(plant.right, plant.wrong) for name, text in texts.items()}
 
 
+def copy_with_bug(name: str, folder: Path) -> Path:
+    """The folder of a copy of the product that has this bug."""
+    source = folder / "source"
+    shutil.copytree(ROOT / "logeion", source / "logeion")
+    for file, text in patched(PLANTS[name]).items():
+        (source / "logeion" / file.removeprefix("logeion/")).write_text(text)
+    return source
+
+
 def attempt(name: str, count: int) -> bool:
     """Whether ``count`` faults catch this bug."""
     with tempfile.TemporaryDirectory(prefix="logeion-plant-") as folder:
-        source = Path(folder, "source")
-        shutil.copytree(ROOT / "logeion", source / "logeion")
-        for file, text in patched(PLANTS[name]).items():
-            (source / "logeion" / file.removeprefix("logeion/")).write_text(text)
+        source = copy_with_bug(name, Path(folder))
         faults = (f"--faults={PLANTS[name].faults}", f"--count={count}", f"--seed={count}")
         (only,), _ = chaos.run(Path(folder), *faults, f"--source={source}")
     return bool(only.outcome.anomalies)

@@ -11,7 +11,7 @@ everything acknowledged readable.
     python -m tests.sim.cluster_world --seeds 1000 --start 52 --step 64           (those in which processes lack CPU)
     python -m tests.sim.cluster_world --seeds 1000 --start 18 --step 32      (those that copy a compacted log anew)
     python -m tests.sim.cluster_world --seeds 1000 --start 10 --step 32        (those in which a port stays closed)
-    python -m tests.sim.cluster_world --seeds 1000 --start 26 --step 32        (planned moves, and acks=1)
+    python -m tests.sim.cluster_world --seeds 1000 --start 26 --step 32        (planned moves)
 """
 
 from __future__ import annotations

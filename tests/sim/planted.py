@@ -87,8 +87,9 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(settings.own_file_says_min_isr, "I8: leader 4"),
         Plant(settings.own_file_says_flush, NOT_DURABLE),
     ],
-    isr.test_a_leader_that_is_cut_off_acknowledges_nothing_to_acks_all: [
+    isr.test_a_leader_that_is_cut_off_acknowledges_nothing: [
         Plant(cluster.ack_early, "I2: an ack"),
+        Plant(cluster.acks_1_waits_for_no_follower, "I2: an ack"),
         Plant(cluster.act_uncommitted, "answers that .* is committed"),
     ],
     disks.test_what_is_acknowledged_is_on_the_device_while_journals_fill_up: [
@@ -180,8 +181,8 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(hangs.silent_disk_ignored, "silent peer: .* takes no records", HANGS),
     ],
     handovers.test_an_election_keeps_the_last_records_of_the_old_leader: [
-        Plant(cluster.no_handover, "H1: .* acks=1", PLANNED),
-        Plant(cluster.resigns_at_once, "H1: .* acks=1", PLANNED),
+        Plant(cluster.no_handover, "H1: ", PLANNED),
+        Plant(cluster.resigns_at_once, "H1: ", PLANNED),
     ],
     raft.test_a_voter_remembers_its_vote_after_a_crash: [
         Plant(cluster.vote_not_persisted, "votes for . and .", RAFT),

@@ -154,8 +154,8 @@ class Stage(ClusterWorld):
         self.wait(lambda: bool(answers), "no answer", limit + 1.0)
         return answers[0]
 
-    def append(self, leader: PartitionProcess, acks: int = 1, batch: bytes = b"") -> m.Message | None:
-        """A batch straight to this process, in its epoch."""
+    def append(self, leader: PartitionProcess, acks: int = 0, batch: bytes = b"") -> m.Message | None:
+        """A batch straight to this process, in its epoch. By default it is answered as soon as it is written."""
         message = m.Append(epoch=leader.machine.epoch, acks=acks, timeout_ms=700)
         return self.ask(leader, message, batch or self.batch(-1, -1, 1), 2.0)
 

@@ -157,7 +157,7 @@ class QuietStage(TieringStage):
         """The leader is cut off with a record of its own, and returns as a follower."""
         old, [other] = self.leader(), self.followers()
         self.isolate(old.host)
-        assert isinstance(self.append(old, 1, self.make_batch(-1, 1)), m.Appended)
+        assert isinstance(self.append(old, 0, self.make_batch(-1, 1)), m.Appended)
         self.wait(lambda: self.leads(other))
         self.network.heal()
         self.wait(lambda: len(self.isr) == 2)

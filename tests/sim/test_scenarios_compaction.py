@@ -62,7 +62,7 @@ def test_a_returning_leader_loses_its_uncommitted_value_at_a_leader_that_was_cop
     with compacting() as stage:
         assert isinstance(stage.put(b"balance"), m.Appended)
         stage.isolate(4)
-        assert isinstance(stage.put(b"balance", acks=1), m.Appended)
+        assert isinstance(stage.put(b"balance", acks=0), m.Appended)
         stage.down(4)
         stage.network.heal()
         stage.wait(lambda: stage.isr == [2, 3])

@@ -70,7 +70,7 @@ def test_a_fetch_ends_at_the_watermark_in_the_file_and_in_the_tail() -> None:
     client.fetch(1)
     client.produce()
     stage.follower(stage.followers()[0]).freeze()
-    client.produce(acks=1)
+    assert isinstance(stage.append(stage.leader()), m.Appended)
     assert client.fetch(1) == client.fetch(0) == 2
 
 

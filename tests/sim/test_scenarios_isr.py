@@ -204,14 +204,14 @@ def test_a_slice_that_says_nothing_new_interrupts_nothing() -> None:
     stage.calm()
 
 
-def test_a_leader_that_is_cut_off_acknowledges_nothing_to_acks_all() -> None:
-    """The classic zombie: acks=1 is taken and lost, acks=all waits in vain, and nothing of it stays."""
+def test_a_leader_that_is_cut_off_acknowledges_nothing() -> None:
+    """The classic zombie: acks=1 and acks=all wait in vain, and nothing of it stays."""
     stage = Stage()
     producer = stage.producer()
     stage.send(producer, 2)
     zombie = stage.leader()
     stage.isolate(zombie.host)
-    assert isinstance(stage.append(zombie, acks=1), m.Appended)
+    assert isinstance(stage.append(zombie, acks=1), m.Refused)
     answer = stage.append(zombie, acks=-1)
     assert isinstance(answer, m.Refused)
     stage.wait(lambda: stage.truth.newest.leader != zombie.host, limit=20.0)  # type: ignore[union-attr]

@@ -1,4 +1,4 @@
-"""Planned moves of a leader keep what was acknowledged with acks=1, and a failure in a handover stops nothing."""
+"""Planned moves of a leader keep and acknowledge what it has written, and a failure in a handover stops nothing."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from logeion.actors import messages as m
 from logeion.actors.storage.planned_moves import HANDOVER_S
 from tests.sim.faults.hangs import DEFAULT_TIMEOUTS
 from tests.sim.stage import Stage
+from tests.sim.test_scenarios_gateways import Client
 from tests.sim.world.world import TOPIC
 
 pytestmark = pytest.mark.second_tier
@@ -24,7 +25,7 @@ def reassign(stage: Stage, replicas: list[int]) -> None:
 
 
 def leader_is_ahead(late_s: float = LATE_S, **settings: object) -> Stage:
-    """Node 2 leads, node 3 is preferred. The leader has acknowledged three batches that no follower has yet."""
+    """Node 2 leads, node 3 is preferred. The leader has written three batches that no follower has yet."""
     stage = Stage(**{"assigned": [2, 3, 1], "planned_moves": True, **DEFAULT_TIMEOUTS, **settings})
     reassign(stage, [3, 2, 1])
     stage.send(stage.producer())
@@ -57,6 +58,38 @@ def test_a_reassignment_that_removes_the_leader_keeps_its_last_records() -> None
     reassign(stage, [3, 1])
     stage.wait(lambda: stage.leads(3))
     must_have_all(stage)
+
+
+@pytest.mark.parametrize("replicas", [[3, 2, 1], [3, 1], [3, 2], [2, 3], [2]], ids=str)
+def test_a_producer_without_idempotence_gets_its_answer_from_the_old_leader(replicas: list[int]) -> None:
+    """After an error it would send its batch again."""
+    stage = Stage(assigned=[2, 3, 1], gateways=1, planned_moves=True, **DEFAULT_TIMEOUTS)
+    client, codes = Client(stage), []
+    client.produce()
+    leader = stage.leader()
+    for node in stage.followers():
+        stage.hold(leader, stage.follower(node), LATE_S if node == 3 else LATE_S + 0.1)
+    client.timeout_ms = 3000
+    client.send(stage.batch(-1, -1, 1), 1, lambda port, result, answer: codes.append(result.error_code))
+    stage.wait(lambda: leader.machine.has_pending_appends)
+    reassign(stage, replicas)
+    ask(stage, m.ElectLeaders())
+    stage.wait(lambda: not leader.alive and bool(codes))
+    assert codes == [0]
+
+
+@pytest.mark.parametrize("replicas", [[3], [2, 3, 1]], ids=str)
+def test_a_topic_with_one_replica_takes_records_while_it_moves(replicas: list[int]) -> None:
+    stage = Stage(assigned=[2], replicas=1, min_isr=2, **DEFAULT_TIMEOUTS)
+    stage.send(stage.producer())
+    stage.cut(2, 3)
+    reassign(stage, replicas)
+    stage.pause(0.1)
+    assert 3 in stage.truth.newest.adding
+    for acks in (1, -1):
+        assert isinstance(stage.append(stage.leader(), acks), m.Appended)
+    stage.calm()
+    assert (stage.truth.newest.replicas, stage.truth.end) == (replicas, 3)
 
 
 def test_a_node_that_stops_is_drained_only_after_its_handover() -> None:

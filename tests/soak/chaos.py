@@ -3,7 +3,7 @@
     python -m tests.soak.chaos --minutes 10 --seed 7              all faults in turn, some on top of each other
     python -m tests.soak.chaos --faults leader_kill --count 100   a hundred of one (or several, by commas)
 
-confluent-kafka and aiokafka (idempotent, acks=all, each with followers and a group) write and read a topic of RF 3 with
+confluent-kafka (acks=all) and aiokafka (acks=1), idempotent and with a group each, write and read a topic of RF 3 with
 min.insync.replicas=2. Between faults there are quiet periods, and most begin when the cluster is whole again. In the
 end everything is read back through every node, and every replica's bytes are compared. Prints: seed,
 faults, operations, anomalies, and for each fault how long its partitions gave no acknowledgement. A run that does not

@@ -71,7 +71,7 @@ def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         rolls = [partial(upgrade, cluster, run)] + [partial(roll, cluster, run, "restart")] * restarts
         # With more members the load forces rebalances, which refuse commits without any restart.
-        judgement = soak(run, rolls, per_second=PER_SECOND, members=1, ends=0.0)
+        judgement = soak(run, rolls, per_second=PER_SECOND, members=1, ends=0.0, acks_1=False)
     return {
         "commit": commit(),
         "machine": machine(),

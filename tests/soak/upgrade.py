@@ -160,7 +160,7 @@ def roll_back(folder: Path, own: Path, retention_days: int | None) -> bool:
 
 def judge(run: Run, folder: Path, faults: list[Callable[[], None]], **load: float) -> bool:
     """Runs the load through the faults, and prints what the checker finds."""
-    judgement = soak(run, faults, **load)
+    judgement = soak(run, faults, acks_1=False, **load)
     (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
     pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
     print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")

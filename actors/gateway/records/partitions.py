@@ -17,6 +17,7 @@ from ...metadata.image import Key, Topic
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.loop.pacer import Line
 from ...storage.cold import ColdReads
+from ...storage.planned_moves import HANDOVER_S
 from ..core.requests import max_items_per_request
 from ..port.turn_end import TurnEnd
 from ..transactions.routing import Transactions
@@ -34,10 +35,10 @@ from .wait_lists import WaitingFetch
 # Requests that a healthy partition process answers at once.
 PROMPT = (FindOffset, FindEpochEnd, DescribeLog)
 
-# The news of a new leader can overtake the old leader's last answers. A batch without a producer id would then fail,
-# and its client would write it again.
-# So a link with such a batch looks ``DEPOSED_LOOKS`` times for the answers before it leaves.
-DEPOSED_LOOKS, DEPOSED_LOOK_S = 10, 0.002
+# The news of a new leader overtakes the old leader's last answers. A batch without a producer id would then fail, and
+# its client would write it again. So a link with such a batch waits for the handover. The first pause is this long, and
+# each further one is twice as long.
+DEPOSED_PAUSE_S = 0.002
 
 
 @final
@@ -194,15 +195,15 @@ class Partitions:
         self.get_or_create_link(topic, partition).mark_offline(error(cause))
         self.notify_changed([(topic_id, partition)])
 
-    def _sync_link_with_metadata(self, link: Link, looks: int = DEPOSED_LOOKS) -> None:
+    def _sync_link_with_metadata(self, link: Link, pause_s: float = DEPOSED_PAUSE_S) -> None:
         """Adapt a link to the image, which has a new state of its partition."""
         partition = self.cluster.image.partition(*link.key)
         if partition is None or self.links.get(link.key) is not link:
             return
         if partition.leader == self.cluster.node:
             link.on_leadership_regained()
-        elif looks and any(part.producer_id < 0 for part in link.held_batches.in_flight_batches()):
-            self.cluster.start_timer(DEPOSED_LOOK_S, self._sync_link_with_metadata, link, looks - 1)
+        elif pause_s < HANDOVER_S and any(part.producer_id < 0 for part in link.held_batches.in_flight_batches()):
+            self.cluster.start_timer(pause_s, self._sync_link_with_metadata, link, 2 * pause_s)
         else:
             link.on_leadership_lost(partition)
 

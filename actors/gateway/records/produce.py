@@ -163,5 +163,6 @@ def _send_to_partition_link(partitions: Partitions, route: Route, part: Part) ->
                 return errors.TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
             if part.sequence == 0:
                 call.verification.prefetch_verification((part.producer_id, part.producer_epoch), (route.name, index))
-    link.submit_batch(Held(part, part.producer_id >= 0, call.acks, call.hold_ms))
+    # acks=1 gets the guarantee of acks=all (docs/design/cluster.md#one-kind-of-acknowledgement).
+    link.submit_batch(Held(part, part.producer_id >= 0, -1 if call.acks else 0, call.hold_ms))
     return None

@@ -100,7 +100,7 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
     named = [(_partition_labels(image, state), state) for state in led]
     least = {topic_id: image.min_isr(image.topics[topic_id].name) for topic_id in {state.topic_id for state in led}}
     under = [state for state in image.under_replicated_partitions() if state.leader == node]
-    under_min = {(s.topic_id, s.partition) for s in led if len(s.isr) < min(least[s.topic_id], len(s.replicas))}
+    under_min = {(s.topic_id, s.partition) for s in led if s.is_under_min_isr(least[s.topic_id])}
     manager, controller = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
     brokers = image.brokers if active else {}
     return [

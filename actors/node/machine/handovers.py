@@ -6,14 +6,14 @@ from collections import OrderedDict
 
 from ...storage.planned_moves import HANDOVER_S, handover_followers
 from .events import Tell
-from .local import LEADER, Local, RunningActor
+from .local import FOLLOWER, LEADER, Local, RunningActor
 from .outbox import Outbox
 from .state import NodeState
 from .updates import Updates
 
 
 class LeaderHandovers:
-    """The old leaders that still serve their followers, and the successors that still fetch from them."""
+    """The old leaders that still serve their followers, and the successors and removed replicas that still fetch."""
 
     def __init__(self, state: NodeState, outbox: Outbox, updates: Updates) -> None:
         self._state, self._outbox, self._updates = state, outbox, updates
@@ -37,11 +37,11 @@ class LeaderHandovers:
         slice = self._updates.partition_metadata_slice(local.key)
         if slice is None or actor.slice is None or not actor.connected:
             return
-        followers = handover_followers(actor.slice.leader, slice)
+        followers = handover_followers(actor.slice, slice)
         if actor.id.kind == LEADER:
             has_part = bool(followers) and actor.state == "running"
         else:
-            has_part = local.role == LEADER and self._state.node in followers
+            has_part = local.role != FOLLOWER and self._state.node in followers
         if has_part:
             actor.hands_over = True
             self._until[actor.name] = now + HANDOVER_S

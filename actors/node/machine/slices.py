@@ -84,6 +84,7 @@ def build_partition_metadata_slice(
         tier_id=image.tier_id(state.topic_id),
         adding=peers.node in state.adding,
         stopping=tuple(node for node in state.replicas if node in image.shutting_down and node not in image.fenced),
+        adding_count=len(state.adding),
     )
 
 

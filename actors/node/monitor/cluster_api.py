@@ -143,7 +143,7 @@ class ClusterApi:
             return "offline"
         if len(state.isr) < len(state.replicas) - len(state.adding):
             least = self._monitor.node_state.image.min_isr(topic.name)
-            too_few = len(state.isr) < least and rights.allows(DESCRIBE_CONFIGS, TOPIC, topic.name)
+            too_few = state.is_under_min_isr(least) and rights.allows(DESCRIBE_CONFIGS, TOPIC, topic.name)
             return "under_min_isr" if too_few else "under_replicated"
         return "reassigning" if (state.adding or state.removing) and rights.allows(DESCRIBE, CLUSTER) else ""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -205,6 +206,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 
     tiers: dict[int, PartitionTiers] = {}
     stalled: set[int] = set()
+    adding: Counter[int] = Counter()
 
     async def fetch_topic_details(
         cluster: Cluster,
@@ -222,6 +224,11 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         operations = Operations(cluster)
         partitions = await operations.describe_partitions([name])
         least = (await operations.fetch_min_insync_replicas([name])).get(name, 1)
+        if any(len(partition.in_sync) < min(least, len(partition.replicas)) for partition in partitions):
+            with suppress(LogeionError, TimeoutError):
+                async with asyncio.timeout(min(OFFSETS_S, timeout_s / 4)):
+                    moves = await operations.list_reassignments()
+                adding.update({move.partition: len(move.adding) for move in moves if move.topic == name})
         consumer = Consumer(cluster)
         starts: dict[int, int] = {}
         ends: dict[int, int] = {}
@@ -265,7 +272,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 "in_sync": list(partition.in_sync),
                 "eligible": None if partition.eligible is None else list(partition.eligible),
                 "offline": list(partition.offline),
-                "state": _partition_health(partition, least, stalled),
+                "state": _partition_health(partition, least, stalled, adding),
                 "start": starts.get(partition.partition),
                 "end": ends.get(partition.partition),
                 **tier_columns(partition),
@@ -284,7 +291,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 ",".join(map(str, partition.replicas)),
                 ",".join(map(str, partition.in_sync)) or None,
                 ",".join(map(str, partition.eligible or ())) or None,
-                _partition_health(partition, least, stalled),
+                _partition_health(partition, least, stalled, adding),
                 starts.get(partition.partition),
                 ends.get(partition.partition),
                 *(
@@ -302,13 +309,15 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         )
 
 
-def _partition_health(partition: PartitionState, least: int, stalled: set[int]) -> str:
+def _partition_health(partition: PartitionState, least: int, stalled: set[int], adding: Counter[int]) -> str:
     """The partition's most serious problem, or "ok"."""
+    from logeion.client.admin.health import is_under_min_isr
+
     if partition.leader < 0:
         return "offline"
     if partition.partition in stalled:
         return "stalled"
-    if len(partition.in_sync) < min(least, len(partition.replicas)):
+    if is_under_min_isr(partition, least, adding[partition.partition]):
         return "under min ISR"
     return "under-replicated" if len(partition.in_sync) < len(partition.replicas) else "ok"
 

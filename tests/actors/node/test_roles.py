@@ -225,6 +225,8 @@ def test_one_that_is_assigned_again_waits_for_the_removal_of_its_former_director
     orders(host, [2, 1])
     host.change("orders", replicas=[2, 3], isr=[2, 3])
     host.catch_up()
+    assert not host.to_supervisor, "the old leader needs it to acknowledge the last batches"
+    host.hand_over()
     host.supervise()
     host.change("orders", replicas=[2, 3, 1])
     host.catch_up()

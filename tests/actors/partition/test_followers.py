@@ -213,8 +213,8 @@ def test_no_more_counts_than_the_last_fetch_that_agreed_had() -> None:
 
 def test_the_watermark_stands_while_the_committed_isr_is_too_small() -> None:
     machine = leader([1], min_insync=2)
-    effects = append(machine, 0.0, mail("all"), mail("one", LEADER))
-    assert answers(effects) == {"all": -19, "one": 0}
+    effects = append(machine, 0.0, mail("all"), mail("one", LEADER), mail("none", 0))
+    assert answers(effects) == {"all": -19, "one": -19, "none": 0}
     # A proposal does not make it large enough, its commit does.
     effects = persist(machine, 2, 10)
     assert proposal(effects).isr == [1, 2] and machine.high_watermark == 0
@@ -225,6 +225,25 @@ def test_the_watermark_stands_while_the_committed_isr_is_too_small() -> None:
 def test_the_smallest_isr_is_capped_by_the_number_of_replicas() -> None:
     machine = leader([1], slice=part([1], replicas=[1], peers={}), min_insync=2)
     assert answers(append(machine, 0.0, mail("a"))) == {"a": 0}
+
+
+def test_acks_1_waits_for_all_followers_in_sync() -> None:
+    machine = leader()
+    follow(machine, 2, 3)
+    assert answers(append(machine, 0.0, mail("one", LEADER)) + persist(machine, 2, 10)) == {}
+    assert answers(persist(machine, 3, 10)) == {"one": 0}
+
+
+def test_replicas_that_are_being_added_are_needed_only_once_one_of_them_may_lead() -> None:
+    machine = leader([1], slice=part([1], adding_count=2), min_insync=2)
+    assert answers(append(machine, 0.0, mail("a"))) == {"a": 0}
+    # Node 2 has joined and left again. The answer does not say that it is in the ELR now.
+    assert proposal(machine.on_follower_fetch("lane2", fetch(2, 10), 0.0)).isr == [1, 2]
+    machine.on_slice_changed(part([1, 2], adding_count=2, partition_epoch=6), 0.0)
+    assert proposal(append(machine, 0.0, mail("b", deadline=20.0)) + wait(machine, 3.0)).isr == [1]
+    assert answers(machine.on_isr_response(2, altered([1], 7), 3.0)) == {}
+    assert answers(machine.on_slice_changed(part([1], adding_count=2, partition_epoch=7, elr=[2]), 3.0)) == {}
+    assert answers(append(machine, 3.0, mail("c"))) == {"c": -19}
 
 
 def test_who_waits_when_the_isr_becomes_too_small_waits_on_and_is_answered_if_it_grows_again() -> None:
@@ -251,7 +270,7 @@ def test_an_append_not_replicated_in_time_times_out_and_its_records_stay() -> No
 
 def test_a_lower_min_insync_replicas_frees_the_watermark() -> None:
     machine = leader([1], min_insync=2)
-    append(machine, 0.0, mail("one", LEADER))
+    append(machine, 0.0, mail("none", 0))
     assert Commit(10) in machine.set_min_insync(1, 0.0)
 
 

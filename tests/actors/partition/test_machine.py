@@ -95,10 +95,6 @@ def test_an_append_of_another_epoch_is_refused_and_names_the_current_one(epoch: 
     assert (answer.message.code, answer.message.leader_epoch) == (Code.NOT_LEADER_OR_FOLLOWER, 7)
 
 
-def test_acks_of_2_is_refused_as_invalid() -> None:
-    assert answers(leader().admit_batches([mail("a", acks=2)])) == {"a": -Code.INVALID_REQUIRED_ACKS}
-
-
 def test_a_refused_batch_leaves_its_neighbours_alone() -> None:
     machine = leader(durable=False)
     batches = [mail("a"), mail("gap"), mail("b")]
@@ -165,13 +161,12 @@ def test_what_an_earlier_epoch_left_unsynced_is_synced_before_the_watermark_reac
     assert machine.latest_offset() == 50
 
 
-@pytest.mark.parametrize(("written", "end"), [(Written(50, 59), 60), (Written(40, 49), 50)], ids=["new", "duplicate"])
-def test_committed_records_of_an_earlier_epoch_share_the_sync_of_the_first_append(written: Written, end: int) -> None:
-    machine, first = leader(end=50, synced_end=30, high_watermark=50), [mail("first", acks=1)]
+def test_committed_records_of_an_earlier_epoch_share_the_sync_of_the_first_append() -> None:
+    machine, first = leader(end=50, synced_end=30, high_watermark=50), [mail("first")]
     assert machine.start(0.0) == [] and machine.latest_offset() == 50
     machine.admit_batches(first)
-    assert machine.on_written(first, [written], end, 0.0) == [Sync()]
-    assert answers(machine.on_synced(end, 0.0)) == {"first": end - 10}
+    assert machine.on_written(first, [Written(50, 59)], 60, 0.0) == [Sync()]
+    assert answers(machine.on_synced(60, 0.0)) == {"first": 50}
     assert machine.sync_inherited_records() == []
 
 

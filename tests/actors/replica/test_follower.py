@@ -48,7 +48,7 @@ async def test_acks_all_waits_for_every_in_sync_replica_to_have_it_on_disk(world
     await world.lead(1, isr=[1, 2])
     asked = asyncio.ensure_future(world.append(batch(b"a")))
     await asyncio.sleep(0)
-    assert await world.append(batch(b"b"), acks=1) == [1]
+    assert await world.append(batch(b"b"), acks=0) == [1]
     await asyncio.sleep(0.05)  # nothing may happen
     assert not asked.done()
     follower = world.follow(2)
@@ -116,7 +116,7 @@ async def test_tails_that_part_are_cut_and_producers_with_them(world: World) -> 
     world.kill_follower(2)
     world.kill_follower(3)
     # Nobody else has these.
-    assert await world.append(*(batch(b"zombie", producer=5, sequence=n) for n in (10, 11)), acks=1) == [10, 11]
+    assert await world.append(*(batch(b"zombie", producer=5, sequence=n) for n in (10, 11)), acks=0) == [10, 11]
     world.kill_leader()
     leader = await world.lead(2)
     world.follow(1)
@@ -142,7 +142,7 @@ async def test_a_follower_that_is_killed_goes_on_where_it_was(world: World) -> N
     for number in range(5):
         await world.append(*(batch(b"%d.%d" % (number, n)) for n in range(20)))
         world.kill_follower(2)
-        await world.append(batch(b"meanwhile"), acks=1)
+        await world.append(batch(b"meanwhile"), acks=0)
         world.follow(2)
         await world.agreed(2)
     assert world.proposals == []
@@ -176,7 +176,7 @@ async def test_leadership_goes_round_under_load_and_nothing_acknowledged_is_lost
                 assert base not in acknowledged
                 acknowledged[base] = payload
             number += 3
-        await world.append(*(batch(b"perhaps") for _ in range(3)), acks=1)
+        await world.append(*(batch(b"perhaps") for _ in range(3)), acks=0)
         old = world.leading
         new = old % 3 + 1
         world.kill_leader()
@@ -286,14 +286,14 @@ async def test_a_full_disk_holds_a_follower_up_and_a_broken_one_ends_it(world: W
             raise OSError(self.number, "no")
 
     follower.log.store.files = Failing()
-    assert await world.append(batch(b"b"), acks=1) == [1]
+    assert await world.append(batch(b"b"), acks=0) == [1]
     await until(lambda: world.isr == [1])
     follower.log.store.files = files
     await until(lambda: world.isr == [1, 2])
     await world.agreed(2)
     Failing.number = errno.EIO
     follower.log.store.files = Failing()
-    assert await world.append(batch(b"c"), acks=1) == [2]
+    assert await world.append(batch(b"c"), acks=0) == [2]
     await until(lambda: world.ended)
     assert "cannot append" in str(world.ended.pop())
     follower.log.store.files = files
@@ -310,7 +310,7 @@ async def test_a_follower_whose_sync_fails_ends_and_vouches_for_nothing(world: W
             raise OSError(errno.EIO, "Input/output error")
 
     follower.log.store.files = Failing()
-    await world.append(batch(b"b"), acks=1)
+    await world.append(batch(b"b"), acks=0)
     await until(lambda: world.ended)
     assert follower.is_log_fenced and leader.machine.progress.followers[2].end == 1
     world.ended.clear()
@@ -366,7 +366,7 @@ def test_a_log_that_another_process_holds_is_not_taken(tmp_path: Path) -> None:
 @running
 async def test_a_restarted_follower_syncs_its_records_before_it_confirms_them(world: World) -> None:
     leader = await world.lead(1, isr=[1, 2])
-    await world.append(batch(b"a"), acks=1)
+    await world.append(batch(b"a"), acks=0)
     world.directory(2).parent.mkdir()
     killed = world.opened(2)
     killed.append_fetched(world.bytes_of(1), now_ms=world.system.now_ms())

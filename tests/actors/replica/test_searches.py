@@ -16,7 +16,7 @@ async def test_a_new_leader_does_not_deny_records_that_may_be_acknowledged(world
         return (await world.lane.request(FindOffset(epoch=world.epoch, timestamp=timestamp), timeout_s=20)).offset
 
     await world.lead(1, isr=[1, 2])
-    await world.append(batch(b"a", b"b"), acks=1)
+    await world.append(batch(b"a", b"b"), acks=0)
     world.kill_leader()
     await world.lead(1)
     for timestamp in (1_001, -3):

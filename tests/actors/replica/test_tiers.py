@@ -114,7 +114,7 @@ async def test_the_log_names_the_settings_with_which_tiering_has_decided(world: 
 async def test_uncommitted_segments_are_not_offered_and_a_new_tiering_hears_all_again(world: World) -> None:
     leader, tiering = await filled(world)
     leader.apply_topic_config(world.configs | {"min.insync.replicas": "2"})
-    await world.append(*[batch(VALUE)] * 4, acks=1)
+    await world.append(*[batch(VALUE)] * 4, acks=0)
     local = await tiering.hears(end=14)
     assert (local.segments[-1].end, local.lag_segments) == (10, 6)
     tiering.lane.close()

@@ -1,4 +1,4 @@
-"""A load of aiokafka at its defaults, but idempotent: all clients in one loop."""
+"""A load of aiokafka at its defaults, also acks=1, but idempotent: all clients in one loop."""
 
 from __future__ import annotations
 
@@ -53,10 +53,13 @@ class Sender:
             await producer.stop()
 
     def _producer(self, idempotent: bool = True) -> AIOKafkaProducer:
-        acks: Any = OPTIONS.acks if OPTIONS.acks == "all" else int(OPTIONS.acks)
-        servers = OPTIONS.bootstrap.split(",")
-        settings = {"acks": acks, "enable_idempotence": idempotent and acks == "all", **(OPTIONS.aiokafka or {})}
-        return AIOKafkaProducer(bootstrap_servers=servers, **settings)
+        settings = {"acks": "all", "enable_idempotence": idempotent, **(OPTIONS.aiokafka or {})}
+        producer = AIOKafkaProducer(bootstrap_servers=OPTIONS.bootstrap.split(","), **settings)
+        if OPTIONS.acks_1:
+            # aiokafka's options refuse that beside idempotence, without which the checker could not demand the order.
+            assert producer._sender._acks == -1
+            producer._sender._acks = 1
+        return producer
 
     async def _started(self, producer: AIOKafkaProducer) -> bool:
         try:

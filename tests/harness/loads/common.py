@@ -36,7 +36,8 @@ class Options(NamedTuple):
     group: str = ""
     members: int = 0
     record_bytes: int = 100
-    acks: str = "all"
+    # Whether aiokafka sends with its default, acks=1. Nodes of 0.6.0 and older may lose such records.
+    acks_1: bool = True
     # How long the producers of confluent-kafka wait for an answer before they try again; 0: its default, 30 s.
     request_ms: int = 0
     # Ends of partitions asked for per second.

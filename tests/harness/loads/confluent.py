@@ -50,8 +50,7 @@ class Sender(threading.Thread):
         self._producer = Producer(self._settings())
 
     def _settings(self) -> dict[str, Any]:
-        settings: dict[str, Any] = {"bootstrap.servers": OPTIONS.bootstrap, "acks": OPTIONS.acks}
-        settings["enable.idempotence"] = OPTIONS.acks == "all"
+        settings: dict[str, Any] = {"bootstrap.servers": OPTIONS.bootstrap, "enable.idempotence": True}
         # Why it took a new epoch is what one asks first when a record is there twice. On standard error.
         settings |= {"debug": "eos", "log_level": 7}
         if OPTIONS.request_ms:

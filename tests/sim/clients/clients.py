@@ -223,7 +223,7 @@ class Producer(Backlog):
 
 
 class CarelessProducer(Client):
-    """acks=1, no producer id, never twice: what a failover loses of it is lost. It makes logs differ."""
+    """acks=1 or 0, no producer id, never twice: what was not acknowledged may be lost. It makes logs differ."""
 
     def __init__(self, world: PopulatedWorld, number: int, key: Key, pace: float, until: float) -> None:
         super().__init__(world, f"careless-{number}", number, key)

@@ -283,8 +283,9 @@ class GatewaySender(GatewayClient):
             truth = self.truth
             if result.error_code == 0 and truth is not None:
                 self.world.gateway_judge.acknowledged(port, truth, batch, result.base_offset, acks)
-                if acks == -1:
-                    heard.acknowledged(self.key, self.name, batch, result.base_offset, self.engine.time)
+                heard.acknowledged(self.key, self.name, batch, result.base_offset, self.engine.time)
+            elif truth is not None and self.world.settings.planned_moves:
+                self.world.moves_judge.refused(truth, batch, f"{port.other.name} with the code {result.error_code}")
             on_result(port, result, answer)
 
         timeout_s = self.timeout_ms / 1000 + REQUEST_S

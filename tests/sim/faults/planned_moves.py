@@ -1,4 +1,4 @@
-"""Worlds in which leaders move as planned, under producers with acks=1. Nothing fails, so no record may be lost."""
+"""Worlds in which leaders move as planned, under producers without idempotence. Nothing fails."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LOOK_S = 0.01
 def drawn(chance: random.Random) -> Settings:
     """A cluster with the default timeouts. Slow disks make the followers lag.
 
-    A fetch is large enough for them to keep up. A successor that lags for seconds loses records (H4).
+    A fetch is large enough for them to keep up. A successor that lags for seconds doubles records (H4).
     """
     return Settings(
         nodes=chance.choice((3, 4)),

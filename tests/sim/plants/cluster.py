@@ -31,7 +31,7 @@ from logeion.actors.node.machine.local import LEADER
 from logeion.actors.node.machine.starts import Starts
 from logeion.actors.partition.effects import Answer, Effect, Mail, Written
 from logeion.actors.partition.isr import Isr
-from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine
+from logeion.actors.partition.machine import ACKS_NONE, Machine
 from logeion.actors.partition.progress import FollowerTracker
 from logeion.actors.partition.publisher import Publisher
 from logeion.actors.replica.actor import ReplicaShell
@@ -54,16 +54,21 @@ from tests.sim import raft_world
 # The leader
 
 
-def ack_early(patch: pytest.MonkeyPatch) -> None:
-    """acks=all is answered as soon as the leader itself has the batch."""
+def ack_early(patch: pytest.MonkeyPatch, acks: int = -1) -> None:
+    """A batch with these acks is answered as soon as the leader itself has it."""
     honest = Machine.on_written
 
     def written(self: Machine, batches: Sequence[Mail], *rest: Any) -> list[Effect]:
         for item in batches:
-            item.acks = ACKS_LEADER if item.acks == ACKS_ALL else item.acks
+            item.acks = ACKS_NONE if item.acks == acks else item.acks
         return honest(self, batches, *rest)
 
     patch.setattr(Machine, "on_written", written)
+
+
+def acks_1_waits_for_no_follower(patch: pytest.MonkeyPatch) -> None:
+    """The leader alone acknowledges acks=1, as in Kafka."""
+    ack_early(patch, 1)
 
 
 def watermark_unsynced(patch: pytest.MonkeyPatch) -> None:

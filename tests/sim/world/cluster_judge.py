@@ -47,6 +47,8 @@ class Truth:
         self.states: dict[int, PartitionChanged] = {}
         self.newest: PartitionChanged | None = None
         self.isrs: dict[int, list[int]] = {}
+        # By partition epoch: the number of replicas, without those that are being added while there is no ELR.
+        self.copies: dict[int, int] = {}
         self.appenders: dict[int, str] = {}
         # All below is known to a producer that speaks to gateways.
         self.acked = 0
@@ -183,6 +185,7 @@ class Judge:
         truth.newest = record
         truth.states[record.leader_epoch] = record
         truth.isrs[record.partition_epoch] = record.isr
+        truth.copies[record.partition_epoch] = len(record.replicas) - (0 if record.elr else len(record.adding))
         members = set(record.isr) | set(record.elr)
         known = set() if before is None else set(before.isr) | set(before.elr)
         for node in self.world.hosts:
@@ -325,10 +328,9 @@ class Judge:
 
     def _more_truth(self, host: int, truth: Truth, view: LogView, end: int, partition_epoch: int) -> None:
         isr = truth.isrs.get(partition_epoch)
-        needed = min(self.world.settings.min_isr, len(truth.newest.replicas) if truth.newest is not None else 1)
         if isr is None:
             raise Violated(f"leader {host} of {truth.directory} has partition epoch {partition_epoch}, never committed")
-        if len(isr) < needed:
+        if len(isr) < (needed := min(self.world.settings.min_isr, truth.copies[partition_epoch])):
             raise Violated(
                 f"I8: leader {host} of {truth.describe()} moves its watermark to {end} with the ISR {isr} of "
                 f"{needed} needed"
@@ -428,7 +430,7 @@ class Judge:
     # Clients
 
     def acknowledged(self, truth: Truth, appended: Appended, body: bytes, epoch: int) -> None:
-        """A leader tells a producer with acks=all that its batch lies there."""
+        """A leader tells a producer with acks=all or acks=1 that its batch lies there."""
         self.acks += 1
         batch = truth.batches.get(appended.base_offset)
         if batch is None:

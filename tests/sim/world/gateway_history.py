@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from logeion.actors.metadata.image import Key as Key
+from logeion.wire.integers import int64_at
 from tests.checker.history import Op
 from tests.checker.judge import judge_ops
 from tests.checker.verdict import Config
@@ -20,7 +21,7 @@ def named(key: Key) -> str:
 
 
 class Heard:
-    """Acknowledgements of acks=all, ends that were told, and where readers were told that there is no more."""
+    """Acknowledgements, ends that were told, and where readers were told that there is no more."""
 
     def __init__(self) -> None:
         self.ops: list[Op] = []
@@ -39,8 +40,8 @@ class Heard:
             return
         self._told.add((batch, offset))
         asked, number = self._sent[batch]
-        # Of the batch's header: producer id, its epoch, and the first sequence.
-        value = batch[43:57].hex()
+        # Of the batch's header: producer id, its epoch, and the first sequence. Not every batch has them.
+        value = batch[43:57].hex() if int64_at(batch, 43) >= 0 else f"batch {number}"
         self._add("send", proc, asked, now, [["send", named(key), [offset, value]]], number)
 
     def latest(self, key: Key, proc: str, asked: float, now: float, end: int) -> None:

@@ -109,8 +109,6 @@ class GatewayJudge:
                 f"{who} acknowledges a batch of {truth.directory} at {base}, which no leader has told it: "
                 f"{self.replies.get(batch[BODY:])}"
             )
-        if acks != -1:
-            return
         known = truth.batches.get(base)
         if known is None or known.body != batch[BODY:]:
             raise Violated(

@@ -195,13 +195,13 @@ class PartitionProcess(LogProcess):
     def _answers(self, message: m.Message, body: bytes, acks: int) -> None:
         epoch = self.machine.epoch
         self.world.gateway_judge.answered(self, epoch, body, message)
-        if isinstance(message, m.Appended) and acks == -1:
+        if isinstance(message, m.Appended) and acks:
             truth = self.world.judge.truth_of(self.key, epoch)
             self.look_again()
             if truth is not None:
                 self.world.judge.acknowledged(truth, message, body, epoch)
-        elif isinstance(message, m.Appended) and acks == 1 and self.world.settings.planned_moves:
-            self.world.moves_judge.acknowledged(self.world.judge.truths[self.key], message.base_offset, epoch, body)
+        if self.world.settings.planned_moves:
+            self.world.moves_judge.answered(self.world.judge.truths[self.key], body, acks, message)
 
     def judge_watermark(self, truth: Truth, log: Log) -> None:
         self.world.judge.watermark(

@@ -41,6 +41,7 @@ class Line(Truth):
         super().__init__(older.key, older.directory)
         self.since = since
         self.states, self.isrs, self.appenders = older.states, older.isrs, older.appenders
+        self.copies = older.copies
         self.newest = older.newest
         # Who has begun it, until all that is true in it from the first is on that host's device.
         self.unsynced = -1

@@ -102,7 +102,7 @@ class Settings(msgspec.Struct, kw_only=True):
     firewall: str = ""
     # Workers and Nodes get little CPU, and none of them may be killed for it.
     starves: bool = False
-    # Leaders move as planned and nothing fails, so no record with acks=1 may be lost.
+    # Leaders move as planned and nothing fails, so no batch that was written may be lost or refused.
     planned_moves: bool = False
     disk_hung_ms: int = NodeSection().disk_hung_ms
     # The quorum's voters come and go, and their disks fail.
