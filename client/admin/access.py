@@ -100,9 +100,10 @@ class Access(AdminBase):
             await self._delete_credential(name, mechanism)
 
     async def delete_user(self, name: str) -> None:
-        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError.
+        """Deletes the user's credentials, which closes its connections. ACLs and quotas stay.
 
-        Logs a warning if the user has a password in ``sasl.users_file``, which then applies again.
+        Raises ResourceNotFoundError. Logs a warning if the user has a password in ``sasl.users_file``, which then
+        applies again.
         """
         for warning in await delete_user(self, name):
             log.warning("%s", warning)

@@ -252,9 +252,10 @@ class Admin:
         self._run(self._core.set_user(name, password, mechanisms=mechanisms, iterations=iterations))
 
     def delete_user(self, name: str) -> None:
-        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError.
+        """Deletes the user's credentials, which closes its connections. ACLs and quotas stay.
 
-        Logs a warning if the user has a password in ``sasl.users_file``, which then applies again.
+        Raises ResourceNotFoundError. Logs a warning if the user has a password in ``sasl.users_file``, which then
+        applies again.
         """
         self._run(self._core.delete_user(name))
 

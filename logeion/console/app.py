@@ -30,7 +30,7 @@ Measure = Callable[[], Awaitable[list[Metric]]]
 # Text is sent in parts of this size.
 SENT = 65_536
 BODY_S = 10.0
-TOKEN_HINT = "send the header 'Authorization: Bearer TOKEN'; the token is in admin.token in a node's data directory"
+TOKEN_HINT = "send the header 'Authorization: Bearer TOKEN'; a node's data directory has read.token and admin.token"
 
 _POLICY = (
     f"default-src 'none'; script-src 'self' '{inline_script_hash()}'; style-src 'self'; "
@@ -176,11 +176,26 @@ def _wrap_with_authorization(route: Route, guard: Guard, caller_of: Callable[[Re
             _authorize(route, guard, caller, request.headers)
             content = await _read_body(request, route.body_max) if route.method == "POST" else b""
             await wait_for_time_slice()
-            return _build_response(await route.answer(Call(request.query_params, content, caller)))
+            answer = await route.answer(Call(request.query_params, content, caller))
+            if caller.user and isinstance(answer, Reply) and not isinstance(answer.content, bytes):
+                pieces = _stream_during_login(answer.content, partial(caller_of, request))
+                answer = msgspec.structs.replace(answer, content=pieces)
+            return _build_response(answer)
         except HttpError as error:
             return _build_response({"error": str(error), "hint": error.hint}, error.status)
 
     return routing.Route(route.path, handle_route_request, methods=[route.method])
+
+
+async def _stream_during_login(
+    pieces: AsyncGenerator[bytes, None], identify: Callable[[], Caller]
+) -> AsyncGenerator[bytes, None]:
+    """A download must not outlast its user's password."""
+    async with aclosing(pieces):
+        async for piece in pieces:
+            if not identify().user:
+                raise HttpError(401, "the login has ended")
+            yield piece
 
 
 async def _read_body(request: Request, most: int) -> bytes:

@@ -57,6 +57,8 @@ async def alter_user_scram_credentials(
     by_user: dict[str, list[Alteration]] = {}
     async for asked in iter_yielding(alterations):
         by_user.setdefault(asked.name, []).append(asked)
+    if exchange.connection.principal.removeprefix("User:") in by_user:
+        exchange.connection.changes_own_user = True
     results = zip(
         by_user, await commit_item_changes(cluster, [*by_user.values()], _credential_change_records), strict=True
     )

@@ -32,6 +32,7 @@ from ...lanes.tls import format_tls_error, listener_ssl_context
 from ...settings.listeners import ANONYMOUS, Listener
 from .connection import Clients
 from .identities import Identities
+from .revocation import Revocation
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .subjects import certificate_subject, map_subject_to_user
 from .versions import discards_brokers, gateway_versions_response, is_from_librdkafka
@@ -200,6 +201,7 @@ class Authentication(Component):
         super().__init__(clients.cluster.loop)
         self._clients, self._cluster = clients, clients.cluster
         self._identities = Identities(self._cluster.config)
+        self.revocation: Revocation = Revocation(self._cluster, self._identities.passwords)
         self._on_admitted, self._on_refused = on_admitted, on_refused
         # The applicants of each address, oldest first.
         self._waiting: dict[str, dict[Applicant, asyncio.Task[bool]]] = {}
@@ -248,5 +250,6 @@ class Authentication(Component):
     def close(self) -> None:
         """End all handshakes."""
         self.cancel_tasks()
+        self.revocation.cancel_tasks()
         self._identities.first_thread.shutdown(wait=False)
         self._identities.again_thread.shutdown(wait=False)

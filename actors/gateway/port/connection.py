@@ -241,6 +241,8 @@ class Connection(Responder):
         )
         # The SASL session, if the client must renew it.
         self.sasl: SaslSession | None = sasl
+        # Whether the client has asked to change or delete its own password (``revocation``).
+        self.changes_own_user: bool = False
         self.client_id: str | None = None
         # By group: the topics that the member has subscribed to here, and that did not exist.
         self.missing_topics: dict[str, list[str]] = {}

@@ -155,6 +155,8 @@ class Port(Component):
         connection = Connection(self._clients, sock, client.peer, self._on_connection_closed, client.principal, session)
         connection.is_librdkafka, connection.discards_brokers = client.is_librdkafka, client.discards_brokers
         self.connections.add(connection)
+        if client.sasl is not None and self._authentication is not None:
+            self._authentication.revocation.add_connection(connection, client.sasl)
 
     def serve_console_connection(self, sock: socket.socket, client: ConsoleClient) -> None:
         """Serve a console's connection as one that its user has made to the first listener."""
@@ -195,6 +197,8 @@ class Port(Component):
 
     def _on_connection_closed(self, connection: Connection) -> None:
         self.connections.discard(connection)
+        if self._authentication is not None:
+            self._authentication.revocation.remove_connection(connection)
         self._node.adjust_count(CONNECTIONS, -1)
         self._release_address_slot(connection)
 

@@ -6,7 +6,7 @@ import hmac
 import logging
 import re
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -28,12 +28,16 @@ _SALT_KEY = secrets.token_bytes(32)
 
 
 class Account(NamedTuple):
-    """One user's credential for one SCRAM mechanism. ``keys`` and ``verify_password`` may take milliseconds."""
+    """One user's credential for one SCRAM mechanism. ``keys`` and ``verify_password`` may take milliseconds.
+
+    ``stamp`` changes with this credential, and with no other.
+    """
 
     mechanism: str
     salt: bytes
     iterations: int
     keys: Callable[[], scram.Credential]
+    stamp: bytes
 
     def verify_password(self, password: str) -> bool:
         """Whether this is the user's password."""
@@ -59,10 +63,15 @@ class Passwords:
             keys = partial(
                 scram.Credential, credential.salt, credential.stored_key, credential.server_key, credential.iterations
             )
-            return Account(mechanism, credential.salt, credential.iterations, keys)
+            return Account(mechanism, credential.salt, credential.iterations, keys, credential.stored_key)
         password = (None if stored else self._file.get_or_reload().get(user)) or secrets.token_hex()
         salt, iterations = hmac.digest(_SALT_KEY, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
-        return Account(mechanism, salt, iterations, lambda: _derive_credential(mechanism, password, salt, iterations))
+        derive = partial(_derive_credential, mechanism, password, salt, iterations)
+        return Account(mechanism, salt, iterations, derive, hmac.digest(salt, password.encode(), "sha256"))
+
+    def read_file_users(self) -> Mapping[str, str]:
+        """The passwords of the users file as it is now. The same object until the file is read again."""
+        return self._file.get_or_reload()
 
     def credential_fingerprint(self, image: MetadataImage, user: str) -> bytes:
         """Bytes that change when the user gets a new password, or is deleted."""

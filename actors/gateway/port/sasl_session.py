@@ -44,6 +44,8 @@ class SaslSession:
         self.failure: str = ""
         # Why a token was refused. Some clients never acknowledge that, so no failure follows.
         self.bad_token: str = ""
+        # The credential that the client has proved last. A token has none.
+        self.account: Account | None = None
         self._cluster = cluster
         self._identities = identities
         self._thread = identities.first_thread
@@ -58,6 +60,13 @@ class SaslSession:
     def has_expiry(self) -> bool:
         """Whether the client must authenticate itself again in time."""
         return self._ends < math.inf
+
+    def is_revoked(self) -> bool:
+        """Whether the password that the client has proved was changed or deleted since."""
+        if self.account is None:
+            return False
+        current = self._identities.passwords.find_account(self._cluster.image, self.user, self.account.mechanism)
+        return current.stamp != self.account.stamp
 
     def refusal_reason(self, api_key: int) -> str:
         """Why an authenticated client may not send this request now; empty if it may."""
@@ -125,6 +134,7 @@ class SaslSession:
         if not await self._cluster.loop.run_in_executor(self._thread, account.verify_password, password):
             raise SaslAuthenticationFailedError("the user is unknown or the password is wrong")
         self._complete_authentication(self.claimed)
+        self.account = account
         return b""
 
     async def _handle_scram_first(self, message: bytes) -> bytes:
@@ -135,9 +145,11 @@ class SaslSession:
 
     async def _handle_scram_final(self, server: ScramServer, message: bytes) -> bytes:
         # The account is looked up again: a client must not outlive its password by waiting between its two messages.
-        keys = await self._cluster.loop.run_in_executor(self._thread, self._scram_account(server).keys)
+        account = self._scram_account(server)
+        keys = await self._cluster.loop.run_in_executor(self._thread, account.keys)
         answer = server.verify_client_proof(message, keys)
         self._complete_authentication(server.user)
+        self.account = account
         return answer
 
     def _scram_account(self, server: ScramServer) -> Account:

@@ -122,7 +122,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Delete users. Their ACLs, quotas and open connections stay, and so does a password in sasl.users_file."""
+    """Delete users, which closes their connections. ACLs, quotas and a password in sasl.users_file stay."""
     from logeion.client.admin.access import delete_user
     from logeion.client.admin.admin import Admin
 

@@ -57,7 +57,7 @@ export function setPassword(known) {
 export function deleteUser(name) {
   act({
     title: `Delete the user ${name}`,
-    intro: "The user can no longer log in. Its ACLs, its quotas and its clients' open connections stay.",
+    intro: "The user can no longer log in, and its connections close. Its ACLs and quotas stay.",
     confirm: name,
     verb: "Delete user",
     command: (logeion) => logeion("user delete", [name]),
