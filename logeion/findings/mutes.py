@@ -13,6 +13,10 @@ from .finding import Subject
 # The resource of the cluster's settings that holds the mutes. A release without mutes keeps it, and ignores it.
 MUTE = "mute"
 MUTES_MAX = 500
+# An operator may configure the cluster. Any other user may have this many mutes, and must leave as many free.
+MUTES_OF_A_TEAM = 100
+# Begins the stored end of an operator's mute. Every release reads that as the same number.
+BY_OPERATOR = "+"
 LONGEST_S = 366 * 86_400
 
 
@@ -48,6 +52,7 @@ class Mutes:
         known = [Mute(*key.partition(":")[::2], int(end) or None) for key, end in sorted(stored.items())]
         self.active: list[Mute] = [mute for mute in known if mute.until_ms is None or mute.until_ms > now_ms]
         self.ended: list[Mute] = [mute for mute in known if mute.until_ms is not None and mute.until_ms <= now_ms]
+        self.keys_of_operators: set[str] = {mute.key for mute in self.active if stored[mute.key][0] == BY_OPERATOR}
         self._names = {(mute.subject, mute.name) for mute in self.active}
         self._patterns = [(mute.subject, mute.name.split("*")) for mute in self.active if "*" in mute.name]
 

@@ -3,6 +3,8 @@
 import fnmatch
 import random
 import re
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -10,7 +12,7 @@ from logeion import TopicPartition
 from logeion.actors.controller.configs import alter_configs
 from logeion.actors.messages import AlterConfigs, ConfigChange
 from logeion.actors.metadata.image import ConfigChanged
-from logeion.findings.mutes import MUTE, MUTES_MAX, Mutes
+from logeion.findings.mutes import MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mutes
 from logeion.wire.errors import InvalidConfigError
 from tests.console.users import WITHIN_S, whole, with_users
 from tests.findings.samples import build_image
@@ -98,6 +100,25 @@ def test_a_pattern_holds_at_every_node_for_the_list_the_groups_page_and_the_aler
     assert change(admin, "add", "group", "ours-*-1", for_ms=1) == 200
     until(lambda: "ours-a-1" in list_groups(admin), WITHIN_S, "the end")
     assert change(admin, "remove", "group", "ours-*-1") == 404
+
+
+@pytest.mark.second_tier
+def test_a_team_cannot_take_the_mutes_of_others(users, admin):
+    users.add("rival", ("all", "group", "theirs-", True))
+    team, rival = users.log_in("team"), users.log_in("rival")
+    assert change(admin, "add", "group", "ours-a-1") == 200
+    assert [change(team, verb, "group", "ours-a-1") for verb in ("add", "remove")] == [403, 403]
+    assert [row["may_mute"] for row in team.get("/api/mutes").json()["rows"]] == [False]
+    with ThreadPoolExecutor(8) as threads:
+        statuses = threads.map(lambda n: change(team, "add", "group", f"ours-{n}"), range(MUTES_OF_A_TEAM + 8))
+        assert Counter(statuses) == {200: MUTES_OF_A_TEAM, 409: 8}
+        assert (
+            change(team, "add", "group", "ours-0", for_ms=3_600_000) == change(rival, "add", "group", "theirs-1") == 200
+        )
+        others = range(MUTES_MAX - 2 * MUTES_OF_A_TEAM - 2)
+        assert set(threads.map(lambda n: change(admin, "add", "node", str(n)), others)) == {200}
+    assert change(rival, "add", "group", "theirs-2") == 409
+    assert change(users.log_in("operator"), "add", "cluster", "") == change(team, "remove", "group", "ours-0") == 200
 
 
 @pytest.mark.second_tier

@@ -8,7 +8,7 @@ from logeion.admin_api.access import Need
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import map_in_time_slices
 from logeion.findings.finding import Finding, Subject, finding_to_json
-from logeion.findings.mutes import MUTE, Mute, Muted, NewMute
+from logeion.findings.mutes import BY_OPERATOR, MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mute, Muted, NewMute
 from logeion.progress.verdict import format_age
 from logeion.wire.acls import Operation
 from logeion.wire.errors import InvalidConfigError, InvalidRequestError
@@ -33,12 +33,18 @@ class FindingsQuery(Listing, frozen=True):
     name: Text | None = None
 
 
+def _is_operator(viewer: Viewer) -> bool:
+    return viewer.rights.allows(ALTER_CONFIGS, CLUSTER)
+
+
 class FindingsApi:
     """The routes."""
 
     def __init__(self, monitor: Monitor, findings: FindingList, users: UserRights) -> None:
         self._monitor, self._findings, self._users = monitor, findings, users
         self._now_ms = monitor.peers.system.now_ms
+        # Requests that are counted at the same time would all pass the limit.
+        self._counting = asyncio.Lock()
         self.routes: list[Route] = [
             Route("/api/attention", Need.READ, self._list_findings, for_users=True),
             Route("/api/mutes", Need.READ, self._list_mutes, for_users=True),
@@ -77,11 +83,18 @@ class FindingsApi:
     async def _list_mutes(self, call: Call) -> object:
         call.parse_query(Query)
         viewer = self._identify_viewer(call)
-        rows = await map_in_time_slices(
-            lambda mute: {**mute._asdict(), "may_mute": self._may_mute(viewer, mute.subject, mute.name)},
-            self._list_visible_mutes(viewer),
-        )
+        reserved = self._find_reserved_keys(viewer)
+
+        def make_row(mute: Mute) -> dict[str, object]:
+            may_mute = mute.key not in reserved and self._may_mute(viewer, mute.subject, mute.name)
+            return {**mute._asdict(), "may_mute": may_mute}
+
+        rows = await map_in_time_slices(make_row, self._list_visible_mutes(viewer))
         return {"rows": rows, "total": len(rows), "at_ms": self._now_ms()}
+
+    def _find_reserved_keys(self, viewer: Viewer) -> set[str]:
+        """The mutes that this viewer may not change, because an operator has set them."""
+        return set() if _is_operator(viewer) else read_mutes(self._monitor).keys_of_operators
 
     def _may_mute(self, viewer: Viewer, subject: str, name: str) -> bool:
         """A mute is a setting of all that it may cover."""
@@ -89,7 +102,7 @@ class FindingsApi:
             return False
         if subject in RESOURCES:
             return self._may_cover(viewer, ALTER_CONFIGS, subject, name)
-        return viewer.rights.allows(ALTER_CONFIGS, CLUSTER)
+        return _is_operator(viewer)
 
     def _may_describe(self, viewer: Viewer, mute: Mute) -> bool:
         if mute.subject in RESOURCES:
@@ -103,20 +116,41 @@ class FindingsApi:
         return viewer.rights.allows(operation, RESOURCES[subject], name)
 
     def _check_mute(self, call: Call, asked: Muted) -> Mute:
-        subject, name = asked.subject, asked.name
+        subject, name, viewer = asked.subject, asked.name, self._identify_viewer(call)
         if (subject == "cluster") == bool(name):
             raise HttpError(400, "the cluster has no name" if name else f"the {subject}'s name is missing")
         if subject == "node" and not name.replace("*", "0").isdecimal():
             raise HttpError(400, f"a node's name is its number, not {name!r}")
-        if not self._may_mute(self._identify_viewer(call), subject, name):
+        if not self._may_mute(viewer, subject, name):
             what = f"each {subject} that {name!r} may cover" if subject in RESOURCES else "the cluster"
             raise HttpError(403, f"this mute needs the permissions DESCRIBE and ALTER_CONFIGS on {what}")
-        return Mute(subject, name)
+        if (mute := Mute(subject, name)).key in self._find_reserved_keys(viewer):
+            raise HttpError(403, "an operator has set this mute: a change needs ALTER_CONFIGS on the cluster")
+        return mute
+
+    async def _check_room_for_team(self, viewer: Viewer, new: Mute) -> None:
+        """A team's mutes are all that it may end, whichever of its users has set them."""
+        active, reserved = read_mutes(self._monitor).active, self._find_reserved_keys(viewer)
+        if any(mute.key == new.key for mute in active):
+            return
+        if len(active) >= MUTES_MAX - MUTES_OF_A_TEAM:
+            raise HttpError(409, f"the last {MUTES_OF_A_TEAM} of a cluster's {MUTES_MAX} mutes are for its operators")
+        own = await map_in_time_slices(
+            lambda mute: mute.key not in reserved and self._may_mute(viewer, mute.subject, mute.name), active
+        )
+        if sum(own) >= MUTES_OF_A_TEAM:
+            raise HttpError(409, f"a team can have {MUTES_OF_A_TEAM} mutes: remove some, or use a pattern")
 
     async def _add_mute(self, call: Call) -> object:
         asked = call.parse_body(NewMute)
         mute = self._check_mute(call, asked)._replace(until_ms=asked.for_ms and self._now_ms() + asked.for_ms)
-        await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=str(mute.until_ms or 0)))
+        viewer, end = self._identify_viewer(call), str(mute.until_ms or 0)
+        if _is_operator(viewer):
+            await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=BY_OPERATOR + end))
+        else:
+            async with self._counting:
+                await self._check_room_for_team(viewer, mute)
+                await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=end))
         self._record_act(call, "muted", mute, f" for {format_age(asked.for_ms) if asked.for_ms else 'good'}")
         return mute._asdict()
 
