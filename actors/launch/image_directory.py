@@ -58,7 +58,7 @@ def directory_warnings(
 def _choose_for_variable(named: str, volume: str) -> tuple[str, str]:
     """The data directory of the image's command, and the reason if that is not the variable's.
 
-    Up to 0.3.0 that command ignored the variable. Such a container must still start, and keep its data.
+    Earlier releases wrote into the volume despite the variable. Such a container keeps its data.
     """
     if os.path.exists(named) and os.path.exists(volume) and os.path.samefile(named, volume):
         return named, ""
@@ -66,15 +66,12 @@ def _choose_for_variable(named: str, volume: str) -> tuple[str, str]:
         return volume, "that directory holds a node's data: stop the node, and move all its files"
     if _has_node_data(named):
         return named, ""
-    chosen, reason = named, ""
     subfolder = os.path.join(named, SUBFOLDER)
     if _has_node_data(subfolder):
         return subfolder, "that folder holds a node's data"
     if os.path.exists(os.path.join(named, META)):
-        chosen, reason = subfolder, f"{named} has Kafka's files"
-    if obstacle := _unwritable_reason(chosen):
-        return volume, f"{obstacle}. The next container may start without data"
-    return chosen, reason
+        return subfolder, f"{named} has Kafka's files"
+    return (named, "") if named else (volume, "the variable is empty")
 
 
 def _choose_default_directory(environment: Mapping[str, str], volume: str, *, is_alone: bool) -> str:

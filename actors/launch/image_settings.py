@@ -1,7 +1,6 @@
 """The two lowest layers of settings in the container image: its defaults, and above them Kafka's variables.
 
-The image of 0.3.0 ignored Kafka's variables, and ours for the bind address and the directory. A container that started
-then must still start. So an unusable value of these gets a warning, and no error.
+Kafka's variables were written for another broker. So an unusable value of these gets a warning, and no error.
 """
 
 from __future__ import annotations
@@ -43,7 +42,6 @@ from .image_directory import choose_directory, directory_warnings, lacks_directo
 from .own_files import META
 from .secured import check_listeners
 
-_BIND = "LOGEION_LISTENERS__BIND"
 _LISTENER = {"listeners.bind": ["0.0.0.0"], "listeners.advertise": "127.0.0.1"}
 _OF_KAFKA = "Kafka's variables"
 
@@ -68,13 +66,6 @@ def load_config_with_image_layers(
     volume = environment.get(VOLUME)
     if not volume:
         return load_config(file, environment, flags, defaults)
-    warnings = []
-    if image_command and _BIND in environment:
-        try:
-            _check_can_bind(load_config(environment={_BIND: environment[_BIND]}).config.listeners.bind)
-        except ConfigError as error:
-            warnings.append(f"{_BIND} has no effect, so the node may listen on all its addresses: {error}")
-            environment = {name: text for name, text in environment.items() if name != _BIND}
     loaded = load_config(file, environment, flags, defaults)
     if image_command or lacks_directory(loaded):
         is_alone = opens_listener and nodes == 1 and not loaded.config.cluster.voters
@@ -84,7 +75,7 @@ def load_config_with_image_layers(
             loaded = _override_section_defaults(loaded, "listeners", unset, origin="default")
         if is_alone:
             loaded = _apply_kafka_variables(loaded, environment, tries_ports)
-    warnings += [f"{path} has no effect: give its settings as variables" for path in find_properties_files()]
+    warnings = [f"{path} has no effect: give its settings as variables" for path in find_properties_files()]
     return _warn(loaded, *warnings, *directory_warnings(loaded, environment, volume, image_command=image_command))
 
 

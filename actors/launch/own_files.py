@@ -1,4 +1,4 @@
-"""The files that a node makes in its data directory, and their removal. A user's files may lie beside them.
+"""The files that a node makes in its data directory, their modes and their removal. A user's may lie beside them.
 
 A name that is missing here survives ``--fresh``. See docs/reference/node-limits.md#other-files-in-the-data-directory.
 """
@@ -12,6 +12,7 @@ import shutil
 import stat
 from pathlib import Path
 
+from logeion.log.disk.files import Files
 from logeion.log.formats import names
 from logeion.volumes import list_non_system_entries
 
@@ -38,6 +39,27 @@ _NOTE = re.compile(
 _RUN_FOLDER = re.compile(r"tiering-cache|mirror-keys-\w{8}", re.ASCII)
 # A kill can leave this folder, with which a node tests for free space.
 _SPACE_TRIAL = "reserve.space.trial"
+
+
+def remove_world_permissions(directory: Path) -> None:
+    """Keep the host's other users from the records. The group stays: a container may return as another user.
+
+    A directory that others need, such as /tmp, keeps its mode, and only its owner can change that of a mounted volume.
+    Then the folders of the logs are closed instead. Raises ``OSError``.
+    """
+    mode, files = directory.stat().st_mode, Files()
+    if not mode & stat.S_IRWXO:
+        return
+    folders = [entry for entry in list_non_system_entries(directory) if os.path.isdir(entry) and entry.name != RUN]
+    own = [folder for folder in folders if _LOG_FOLDER.fullmatch(folder.name)]
+    if own == folders and not mode & stat.S_ISVTX:
+        with contextlib.suppress(OSError):
+            files.remove_world_permissions(str(directory))
+            return
+    for folder in own:
+        with contextlib.suppress(OSError):
+            if _is_log_folder(folder):
+                files.remove_world_permissions(str(folder))
 
 
 def erase_own_files(directory: Path) -> list[Path]:

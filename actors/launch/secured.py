@@ -80,11 +80,6 @@ def security_warnings(config: Config) -> Iterator[str]:
     """Warnings about checked settings that work, but are probably a mistake."""
     yield from list_security_warnings(config)
     listeners = config.listeners.all_listeners()
-    if config.sasl.jwks_url or config.sasl.jwks_file:
-        if not config.sasl.issuer:
-            yield "sasl.issuer is not set: tokens of every issuer that shares these signing keys can log in"
-        if not config.sasl.audience:
-            yield "sasl.audience is not set: any token without an audience can log in, even one for another service"
     for listener in listeners:
         host = parse_address(listener.advertise, 0)[0] if listener.advertise else listener.bind[0]
         if listener.uses_tls and not is_wildcard_host(host) and certificate_lacks_hostname(config, listener, host):

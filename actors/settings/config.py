@@ -132,6 +132,12 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         """Whether this node may have actors of this kind."""
         return not KINDS[kind].optional or bool(getattr(self, kind).is_enabled)
 
+    def has_private_http(self) -> bool:
+        """Whether the admin port shows nothing to a visitor without a token or a login."""
+        if self.http.private is not None:
+            return self.http.private
+        return bool(self.acls.enabled) or self.listeners.any_needs_login
+
     def registry_bind_addresses(self) -> list[str]:
         """The addresses at which the registry listens."""
         return self.registry.bind or self.listeners.bind
@@ -143,10 +149,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def registry_needs_login(self) -> bool:
         """Whether the registry asks its clients who they are. It does if any listener does."""
-        asks = any(
-            listener.uses_sasl or listener.client_auth == "required" for listener in self.listeners.all_listeners()
-        )
-        return asks and not self.registry.anonymous
+        return self.listeners.any_needs_login and not self.registry.anonymous
 
     def registry_url(self, host: str = "") -> str:
         """The registry's address for a client that reaches this node at ``host``; empty while the registry is off."""

@@ -74,6 +74,11 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
         return any(listener.protocol != "PLAINTEXT" for listener in self.all_listeners())
 
     @property
+    def any_needs_login(self) -> bool:
+        """Whether any listener admits only clients that prove who they are."""
+        return any(listener.uses_sasl or listener.client_auth == "required" for listener in self.all_listeners())
+
+    @property
     def any_takes_user_from_cert(self) -> bool:
         """Whether any listener takes a client's user from its certificate."""
         return any(listener.client_auth != "none" and not listener.uses_sasl for listener in self.all_listeners())
@@ -111,8 +116,8 @@ class SaslSection(Section, frozen=True, kw_only=True):
     """A file of ``NAME=PASSWORD`` lines, read again when it changes. It holds a cluster's first administrator. A line
     that begins with ``#`` is a comment. Quotes, and a comment after a password, are part of it, and get a warning."""
     max_reauth_ms: Milliseconds = 0
-    """Clients must authenticate again after this time (Kafka's ``connections.max.reauth.ms``). 0: only the expiry of a
-    token ends a session."""
+    """Clients must authenticate again after this time (Kafka's ``connections.max.reauth.ms``). 0: only when their token
+    expires."""
     jwks_file: str = ""
     """For OAUTHBEARER: a JWKS file with the keys that sign tokens."""
     jwks_url: str = ""
@@ -124,9 +129,9 @@ class SaslSection(Section, frozen=True, kw_only=True):
     """How often the keys are loaded again. A token with an unknown key id waits for an earlier load, at most one in
     five seconds."""
     issuer: str = ""
-    """The issuer that a token must have. Empty: any."""
+    """The issuer that a token must have. OAUTHBEARER needs it."""
     audience: list[str] = []
-    """A token must have one of these audiences. Empty: a token that names an audience is refused."""
+    """A token must have one of these audiences. OAUTHBEARER needs at least one."""
     user_claim: str = "sub"
     """The claim that holds the user's name."""
     clock_skew_ms: Milliseconds = 30_000

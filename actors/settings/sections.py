@@ -284,8 +284,9 @@ class HttpSection(Section, frozen=True, kw_only=True):
     """The private key of ``cert_file``."""
     token_file: str = ""
     """A file with the admin token. Empty: a cluster derives it from its secret, and a single node generates one."""
-    private: bool = False
-    """Whether all reading needs a token, also of the metrics."""
+    private: bool | None = None
+    """Whether all reading needs a token or a login, also of the metrics. Unset: if ACLs are on, or a listener asks for
+    a login."""
     hosts: list[str] = []
     """Further DNS names under which the console can be read without a token."""
     login_ms: Milliseconds = 28_800_000

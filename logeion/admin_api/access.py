@@ -116,7 +116,7 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
             allowed = self.open_records and not self.private and direct and _is_safe_from_rebinding(host)
             return "" if allowed else "records need the admin token"
         if self.private:
-            return "reading needs a token on this node (http.private)"
+            return "reading needs a token or a login on this node (http.private)"
         known = host in self.hosts or _is_safe_from_rebinding(host)
         if not known and (need is Need.READ or _may_be_dns_rebinding(headers)):
             return f"reading needs a token, because the host name {host!r} is not in http.hosts"

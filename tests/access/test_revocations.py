@@ -9,8 +9,6 @@ import pytest
 
 import logeion
 from logeion import Acl
-from logeion.actors.launch.secured import security_warnings
-from logeion.actors.settings.loading import load_config
 from logeion.client.acls import guess_principal
 from tests.cli.test_usage import run
 from tests.harness.broker import running_broker
@@ -93,12 +91,6 @@ def test_the_log_says_who_changed_which_acl_and_user(node, admin):
     password = "the SCRAM-SHA-512 password of user 'bob'"
     changes = (f"created {rule}", f"deleted {rule}", f"set {password}", f"deleted {password}")
     until(lambda: all(f"'User:ANONYMOUS' at 127.0.0.1 has {text}" in node.log.read_text() for text in changes), 30)
-
-
-@pytest.mark.parametrize("missing", [[], ["sasl.issuer"], ["sasl.audience"]])
-def test_oauth_without_an_issuer_or_an_audience_gets_a_warning(missing):
-    flags = {"sasl.jwks_file": "keys", "sasl.issuer": "acme", "sasl.audience": ["logeion"]} | dict.fromkeys(missing)
-    assert [text.split()[0] for text in security_warnings(load_config(flags=flags).config)] == missing
 
 
 @pytest.mark.second_tier

@@ -6,6 +6,8 @@ import json
 import os
 import re
 import socket
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -106,8 +108,8 @@ KAFKAS, OURS = "version=1\nnode.id=1\n", identity.format_properties(identity.Ide
 @pytest.mark.parametrize(
     ("files", "writable", "used"),
     [
-        ({}, False, "volume"),
-        ({"data": KAFKAS}, False, "volume"),
+        ({}, False, "data"),
+        ({"data": KAFKAS}, False, "data/logeion"),
         ({"data": KAFKAS}, True, "data/logeion"),
         ({"data/logeion": OURS}, True, "data/logeion"),
         ({"data": KAFKAS, "data/logeion": OURS}, False, "data/logeion"),
@@ -115,14 +117,14 @@ KAFKAS, OURS = "version=1\nnode.id=1\n", identity.format_properties(identity.Ide
         ({"data": ""}, True, "data"),
     ],
 )
-def test_an_unusable_directory_is_replaced_unless_it_holds_a_nodes_data(start, tmp_path, files, writable, used):
+def test_the_images_volume_never_replaces_a_named_directory(start, tmp_path, files, writable, used):
     for folder, text in files.items():
         (tmp_path / folder).mkdir(parents=True)
         (tmp_path / folder / identity.NAME).write_text(text)
     loaded = start(OWN, writable=writable, LOGEION_NODE__DATA_DIR=str(tmp_path / "data"))
     assert loaded.config.node.data_dir == str(tmp_path / used)
     assert any("DATA_DIR names" in warning for warning in loaded.warnings) == (used != "data")
-    assert any("deleted with the container" in warning for warning in loaded.warnings) == (used != "volume")
+    assert any("deleted with the container" in warning for warning in loaded.warnings)
 
 
 def test_an_empty_variable_leaves_the_data_in_the_images_volume(start, volume):
@@ -168,21 +170,32 @@ def test_the_health_check_finds_the_node_in_kafkas_volume(volume, tmp_path, monk
     assert probe.why_not_ready(str(volume)) == ""
 
 
-@pytest.mark.parametrize(("text", "bound"), [("", "0.0.0.0"), ("ü..a", "0.0.0.0"), ("127.0.0.1", "127.0.0.1")])
-def test_an_unusable_bind_address_gets_only_a_warning(start, text, bound):
-    loaded = start(OWN, LOGEION_LISTENERS__BIND=text)
-    assert loaded.config.listeners.bind == [bound] and bool(loaded.warnings) == (text != bound)
+@pytest.mark.parametrize(
+    ("name", "text", "said"),
+    [
+        ("LISTENERS__BIND", "", "bind"),
+        ("LISTENERS__BIND", "ü..a", "ü..a"),
+        ("NODE__DATA_DIR", "file/data", "file/data"),
+    ],
+)
+def test_an_unusable_address_or_directory_ends_the_start(volume, name, text, said):
+    (volume.parent / "file").touch()
+    command = [sys.executable, "-m", "logeion", "up", *OWN, "--port=0", "--admin-port=0"]
+    variables = os.environ | {"LOGEION_LISTENERS__BIND": "127.0.0.1", f"LOGEION_{name}": text}
+    ended = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60)
+    assert ended.returncode == 1 and said in ended.stderr and "Traceback" not in ended.stderr
+    assert not (volume / identity.NAME).exists()
 
 
 @pytest.mark.parametrize(("name", "ours", "kept"), [("a", False, False), ("a", True, True), ("logeion", False, True)])
-def test_an_unreadable_directory_is_kept_if_its_owner_or_name_is_ours(start, volume, monkeypatch, name, ours, kept):
+def test_an_unreadable_directory_has_a_nodes_data_if_its_owner_or_name_is_ours(volume, monkeypatch, name, ours, kept):
     def refuse(*arguments):
         raise PermissionError
 
     os.mkdir(name)
     monkeypatch.setattr(image_directory, "open", refuse, raising=False)
     monkeypatch.setattr(image_directory, "IMAGE_UID", os.geteuid() if ours else -1)
-    assert start(OWN, LOGEION_NODE__DATA_DIR=name).config.node.data_dir == (name if kept else str(volume))
+    assert image_directory._has_node_data(name) == kept
 
 
 SERVICE = {

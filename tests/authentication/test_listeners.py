@@ -18,7 +18,7 @@ from logeion.actors.node.http.tls import HANDSHAKES_MAX
 from logeion.certificates import LOOPBACK
 from logeion.wire import apis
 from logeion.wire.codec import encode_request
-from tests.harness.broker import Broker
+from tests.harness.broker import Broker, reader_headers
 from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient, addresses_of, secured_broker
@@ -103,7 +103,7 @@ def test_a_subject_without_a_rule_is_refused(broker: Broker, files: Secrets, con
 def test_a_new_certificate_is_used_and_a_broken_one_is_not(broker: Broker, files: Secrets, connect: Connect) -> None:
     def shown() -> set[bytes]:
         with contextlib.closing(http.client.HTTPSConnection(broker.admin, context=files.context())) as admin:
-            admin.request("GET", "/metrics")
+            admin.request("GET", "/metrics", headers=reader_headers(broker.details["nodes"][0]))
             assert admin.getresponse().status == 200
             return {sock.getpeercert(True) for sock in (admin.sock, connect("OUTSIDE", files.context()).socket)}
 
@@ -245,6 +245,6 @@ def test_the_admin_http_limits_its_handshakes_too(broker: Broker, files: Secrets
         admin = stack.enter_context(
             contextlib.closing(http.client.HTTPSConnection(broker.admin, context=files.context()))
         )
-        admin.request("GET", "/metrics")
+        admin.request("GET", "/metrics", headers=reader_headers(broker.details["nodes"][0]))
         assert admin.getresponse().status == 200
         assert len(select.select(silent, [], [], 0)[0]) >= 4

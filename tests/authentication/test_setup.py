@@ -58,6 +58,8 @@ def certs(*arguments: str) -> Result:
         (BEARER, "sasl.jwks_file or sasl.jwks_url"),
         (BEARER + 'sasl.jwks_url = "ftp://127.0.0.1/keys"', "must be https"),
         ('sasl.jwks_url = "https://127.0.0.1/keys?key=hidden"', "^(?!.*hidden).*neither a query"),
+        (BEARER + 'sasl.jwks_url = "https://127.0.0.1/keys"\nsasl.audience = ["a"]', "needs sasl.issuer"),
+        (BEARER + 'sasl.jwks_url = "https://127.0.0.1/keys"\nsasl.issuer = "a"', "needs sasl.audience"),
         (BEARER + 'sasl.jwks_file = "ca.pem"', "no JSON Web Key Set"),
         (f"[cluster]\n{PAIR}", "cluster.ca_file"),
         (f'[cluster]\n{PAIR}ca_file = "ca.pem"\ntls_optional = true', "cluster.secret_file"),

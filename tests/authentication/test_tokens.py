@@ -75,7 +75,7 @@ def test_the_settings_choose_claim_skew_and_audience() -> None:
         == "app"
     )
     with pytest.raises(SaslAuthenticationFailedError, match="audience"):
-        verify_signature_and_claims(SIGNER.token(), KEYS, SaslSection())
+        verify_signature_and_claims(SIGNER.token(), KEYS, replace(SETTINGS, audience=["another"]))
 
 
 def test_only_a_key_of_the_set_can_sign() -> None:

@@ -146,7 +146,8 @@ def test_the_settings_of_topics_queues_and_nodes_take_units(run, client, topic):
 @pytest.mark.second_tier
 def test_the_consoles_address_is_printed_again(run, broker):
     link = run("console").stdout.strip()
-    assert "/#token=" in link and f"Open the console: {link}\n" in broker.log.read_text()
+    assert "/#token=" in link and f"Open the console: {link.partition('/#')[0]} " in broker.log.read_text()
+    assert link.partition("=")[2] not in broker.log.read_text()
 
 
 @pytest.mark.parametrize("call", [aio.connect, aio.Consumer, logeion.Consumer])

@@ -13,6 +13,7 @@ import pytest
 import logeion
 from logeion.actors.node.monitor.mirror_figures import STATES
 from logeion.cli.generate import prometheus
+from tests.harness.broker import reader_headers
 from tests.harness.polling import until
 from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.tools import require_tool
@@ -29,7 +30,8 @@ def test_a_node_tells_when_its_certificates_expire_and_counts_what_it_refuses(tm
         addresses = addresses_of(broker)
 
         def value(name, label=""):
-            page = httpx.get(broker.details["nodes"][0]["console"].rstrip("/") + "/metrics", timeout=30).text
+            url = broker.details["nodes"][0]["console"].rstrip("/") + "/metrics"
+            page = httpx.get(url, headers=reader_headers(broker.details["nodes"][0]), timeout=30).text
             return sum(map(float, re.findall(rf"^{name}\{{.*{label}.* (\S+)$", page, re.MULTILINE)))
 
         assert 0 < value(EXPIRY, "expired.pem") < time.time() < value(EXPIRY, "node.pem") <= value(EXPIRY, "ca.pem")

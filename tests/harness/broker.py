@@ -12,12 +12,19 @@ from pathlib import Path
 from typing import Any
 
 from logeion.actors.runtime import signals
+from logeion.console import tokens
 from tests.harness.command import ANSWER_S, READY_S, STOP_S, Command
 from tests.harness.polling import until
 from tests.harness.raw_client import serves
 
 # What every node runs, whatever it holds.
 FIXED = ("admin", "logger", "supervisor", "controller", "node", "gateway")
+
+
+def reader_headers(node: dict[str, Any]) -> dict[str, str]:
+    """What a secured node, given by its entry in FILE.json, needs to answer. Early releases have no token."""
+    token = "token_file" in node and tokens.read_token_file(Path(node["token_file"]).with_name(tokens.READ))
+    return {"Authorization": f"Bearer {token}"} if token else {}
 
 
 class Broker(Command):
@@ -48,7 +55,9 @@ class Broker(Command):
 
     def actors(self) -> dict[str, dict[str, Any]]:
         """The actors as the admin HTTP lists them, by id."""
-        with urllib.request.urlopen(f"http://{self.admin}/api/actors", timeout=READY_S) as answer:
+        node = self.details["nodes"][0]
+        request = urllib.request.Request(f"http://{self.admin}/api/actors", headers=reader_headers(node))
+        with urllib.request.urlopen(request, timeout=READY_S) as answer:
             return {row["id"]: row for row in json.load(answer)}
 
     def process_of(self, actor: str) -> int:

@@ -16,7 +16,7 @@ from logeion.actors.runtime import signals
 from logeion.testing.inject import SHARED, inject_actor_fault
 from logeion.wire.apis import MetadataRequest
 from tests.harness.actors import Actor, Processes, lives
-from tests.harness.broker import FIXED
+from tests.harness.broker import FIXED, reader_headers
 from tests.harness.command import ANSWER_S, READY_S, STOP_S, Command
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
@@ -148,7 +148,10 @@ class Cluster(Command):
 
     def rows(self, node: int) -> list[dict[str, Any]]:
         """The actors of a node as its admin HTTP lists them."""
-        with urllib.request.urlopen(f"http://{self.admin(node)}/api/actors", timeout=self.ask_s()) as answer:
+        request = urllib.request.Request(
+            f"http://{self.admin(node)}/api/actors", headers=reader_headers(self.details[node])
+        )
+        with urllib.request.urlopen(request, timeout=self.ask_s()) as answer:
             found: list[dict[str, Any]] = json.load(answer)
             return found
 

@@ -76,6 +76,14 @@ class Tokens:
             if name
             else FetchedKeys(settings)
         )
+        if not settings.issuer:
+            raise ConfigError(
+                "OAUTHBEARER needs sasl.issuer, the claim iss of your tokens: other issuers may share their keys"
+            )
+        if not settings.audience:
+            raise ConfigError(
+                "OAUTHBEARER needs sasl.audience, the claim aud of your tokens: others are for other services"
+            )
 
     async def validate_token(self, token: str, thread: Executor) -> Bearer:
         """Raises ``SaslAuthenticationFailedError``, and ``ConnectionError`` while an unknown key cannot be fetched."""
@@ -132,8 +140,8 @@ def verify_signature_and_claims(token: str, keys: list[Key], settings: SaslSecti
                 key.public,
                 [key.public.algorithm_name],
                 options={"require": ["exp"]},
-                audience=settings.audience or None,
-                issuer=settings.issuer or None,
+                audience=settings.audience,
+                issuer=settings.issuer,
                 leeway=settings.clock_skew_ms / 1000,
             )
         except (jwt.InvalidSignatureError, jwt.InvalidAlgorithmError, jwt.InvalidKeyError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import socket
+import sys
 from pathlib import Path
 
 from logeion.addresses import canonical_host, is_loopback
@@ -15,6 +16,7 @@ from logeion.wire.errors import ConfigError
 from ...lanes.cluster_port import load_secret
 from ...settings.addresses import format_address, is_wildcard_host, parse_address
 from ...settings.config import Config
+from ...settings.container import VOLUME
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -46,7 +48,7 @@ def create_guard_and_save_tokens(config: Config, data_dir: Path) -> Guard:
     return Guard(
         token=token,
         read_token=tokens.derive_token(token.encode(), tokens.READ),
-        private=config.http.private,
+        private=config.has_private_http(),
         open_records=not _requires_auth(config) and all(map(is_loopback, config.http.bind)),
         hosts=frozenset(
             [*map(parse_host_header, config.http.hosts), *map(canonical_host, (*advertised, socket.gethostname()))]
@@ -66,7 +68,11 @@ def console_address(config: Config, admin: str) -> str:
     return f"{scheme}://{format_address('localhost' if is_wildcard_host(host) else host, port)}"
 
 
-def url_with_token(address: str, token_file: str) -> str:
-    """The console's address with the token. A browser sends the part behind ``#`` to no server."""
-    token = tokens.read_token_file(Path(token_file))
+def console_link_for_banner(address: str, token_file: str) -> str:
+    """The console's address, with the token if the output goes to a terminal and not into a log.
+
+    An engine logs a container's terminal too. A browser sends the part behind ``#`` to no server.
+    """
+    is_logged = not sys.stdout.isatty() or VOLUME in os.environ
+    token = "" if is_logged else tokens.read_token_file(Path(token_file))
     return f"{address}/#token={token}" if token else address

@@ -104,7 +104,7 @@ def up(
 
 def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Path, again: str = "") -> None:
     """Prints an overview of the cluster. ``again`` is the command that erases its data and starts it anew."""
-    from logeion.actors.node.http.access import url_with_token
+    from logeion.actors.node.http.access import console_link_for_banner
     from logeion.builds import kept
     from logeion.host import memory_used_bytes, pids_with_descendants
 
@@ -118,7 +118,7 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     lines = (
         ("Kafka", ", ".join([kafka[0], *more]), "any Kafka client, unmodified"),
         *([("Schemas", nodes[0]["registry"], "the schema registry")] if nodes[0].get("registry") else []),
-        ("Console", url_with_token(nodes[0]["console"], nodes[0]["token_file"]), ""),
+        ("Console", console_link_for_banner(nodes[0]["console"], nodes[0]["token_file"]), ""),
         ("Data", str(directory), ""),
     )
     for name, value, note in lines:
@@ -142,5 +142,5 @@ def print_startup_banner(nodes: list[dict[str, Any]], took: float, directory: Pa
     click.echo(f"    echo hello | logeion produce{to} greetings")
     click.echo(f"    logeion consume{to} greetings --from start --follow")
     click.echo(f"    logeion topic describe{to} greetings")
-    click.echo(f"    logeion console{to}   # prints the console's address again")
+    click.echo(f"    logeion console{to}   # prints the console's address with its token")
     sys.stdout.flush()

@@ -167,8 +167,8 @@ class Files:
         return os.path.lexists(path)
 
     def mkdir(self, path: str) -> None:
-        """Make the directory and those above it; one that exists is fine."""
-        os.makedirs(path, mode=0o755, exist_ok=True)
+        """Make the directory, closed to other users, and those above it; one that exists is fine."""
+        os.makedirs(path, mode=0o750, exist_ok=True)
 
     def remove_world_permissions(self, path: str) -> None:
         """Take all permissions from users who are neither the owner nor in the group."""
