@@ -17,7 +17,7 @@ from tests.harness.in_process import run
 @pytest.mark.parametrize("kind", ["systemd", "ansible", "compose"])
 def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: str, tmp_path: Path) -> None:
     hosts = ["127.0.0.2", "::1", "c.example", "d.example"]
-    run("generate", kind, *hosts, "--out", tmp_path)
+    run("generate", kind, *hosts, "--insecure", "--out", tmp_path)
     for node, host in enumerate(hosts, 1):
         config = load_config(tmp_path / f"node-{node}.toml").config
         assert (config.node.id, config.cluster_address(), list(config.voter_addresses())) == (
@@ -27,15 +27,41 @@ def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: st
         )
         assert host in advertised_host_port(config.listeners) and not config.registry.is_enabled
     assert (tmp_path / (".env" if kind == "compose" else "cluster.secret")).stat().st_mode & 0o077 == 0
+    before = {path: path.read_bytes() for path in tmp_path.iterdir()}
     assert "exists" in run("generate", kind, *hosts, "--out", tmp_path, code=1)
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+@pytest.mark.parametrize(
+    ("words", "protocol"),
+    [
+        *((f"{kind} a b c", "SASL_SSL") for kind in ("systemd", "ansible", "compose")),
+        ("kubernetes --replicas 1", "SASL_SSL"),
+        # A node with a name listens on all addresses.
+        ("compose localhost 127.0.0.2 127.0.0.3", "SASL_SSL"),
+        ("compose ::1 127.0.0.2 127.0.0.3", "PLAINTEXT"),
+        ("compose", "PLAINTEXT"),
+        ("compose --secure", "SASL_SSL"),
+        ("kubernetes --insecure", "PLAINTEXT"),
+    ],
+)
+def test_a_network_gets_logins_and_git_gets_no_secret(words: str, protocol: str, tmp_path: Path) -> None:
+    (tmp_path / ".gitignore").write_text("mine")
+    (tmp_path / "mine").touch(0o600)
+    run("generate", *words.split(), "--out", tmp_path)
+    (tmp_path / "tiering.keys").touch(0o600)
+    assert load_config(min(tmp_path.glob("node*.toml"))).config.listeners.protocol == protocol
+    secrets = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.stat().st_mode & 0o177 == 0}
+    listing = "git init -q && git -c core.excludesFile= ls-files --others --ignored --exclude-standard"
+    assert set(subprocess.check_output(listing, shell=True, cwd=tmp_path, text=True).split()) == secrets
 
 
 @pytest.mark.parametrize(
     ("words", "url"),
     [
-        ("systemd a b c", "http://b:8081"),
-        ("ansible a b 127.0.0.3", "http://b:8081"),
-        ("compose a b c", "http://b:8081"),
+        ("systemd a b c", "https://b:8081"),
+        ("ansible --insecure a b 127.0.0.3", "http://b:8081"),
+        ("compose a b c", "https://b:8081"),
         ("compose", "http://127.0.0.1:8082"),
     ],
 )
@@ -60,14 +86,14 @@ def test_a_secured_folder_keeps_its_secrets_closed_and_lists_no_foreign_key(word
     for node in (1, 2, 3):
         config = load_config(tmp_path / f"node-{node}.toml").config
         assert {listener.protocol for listener in config.listeners.all_listeners()} == {"SASL_SSL"}
-        assert config.acls.enabled and config.cluster.tls_only and config.http.private and config.http.cert_file
+        assert config.acls.enabled and config.cluster.tls_only and config.has_private_http() and config.http.cert_file
         keys = {name for name in (tmp_path / f"node-{node}.files").read_text().split() if name.endswith(".key")}
         assert keys == {f"certs/node-{node}.key", f"certs/cluster-{node}.key"}
 
 
 @pytest.mark.parametrize(
     ("kind", "last", "new"),
-    [("systemd --secure", "10.0.0.1", "d.example"), ("ansible", "c", "::2"), ("compose --secure", "::1", "10.0.0.4")],
+    [("systemd", "10.0.0.1", "d.example"), ("ansible --insecure", "c", "::2"), ("compose --secure", "::1", "10.0.0.4")],
 )
 def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: str, new: str, tmp_path: Path) -> None:
     grown, whole = tmp_path / "grown", tmp_path / "whole"
@@ -80,7 +106,7 @@ def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: st
     assert {path.name for path in grown.rglob("*")} == {path.name for path in whole.rglob("*")}
     for name in {"node-4.toml", "node-4.files", "inventory.ini", "compose.yaml"} & {p.name for p in whole.iterdir()}:
         assert (grown / name).read_text() == (whole / name).read_text()
-    for own, authority in (("node-4", "ca"), ("cluster-4", "cluster-ca")) if "--secure" in kind else ():
+    for own, authority in (("node-4", "ca"), ("cluster-4", "cluster-ca")) if "--insecure" not in kind else ():
         pair = [x509.load_pem_x509_certificate((grown / f"certs/{name}.pem").read_bytes()) for name in (own, authority)]
         pair[0].verify_directly_issued_by(pair[1])
         first, other = (profiles.load_profile(str(folder / "admin.properties")) for folder in (grown, whole))
@@ -93,10 +119,11 @@ def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: st
     [
         ("systemd a b c", ":", "systemd --add d e", 2, "one host"),
         ("systemd a b c", ":", "ansible --add d", 3, "has no inventory.ini"),
-        ("systemd a b c", ":", "systemd --secure --add d", 1, "not written with --secure"),
+        ("systemd --insecure a b c", ":", "systemd --secure --add d", 1, "leave out --secure"),
+        ("systemd a b c", ":", "systemd --insecure --add d", 1, "leave out --insecure"),
         ("systemd a b c", "echo '[nod]' >> node-1.toml", "systemd --add d", 1, "unknown section"),
         ("systemd a b c", "tr '\"' \"'\" < node-3.toml > x; mv x node-3.toml", "systemd --add d", 1, "generated form"),
-        ("systemd --secure a b c", "rm certs/ca.*", "systemd --add d", 1, "ca.key is missing"),
+        ("systemd a b c", "rm certs/ca.*", "systemd --add d", 1, "ca.key is missing"),
         ("ansible a b c", ": > inventory.ini", "ansible --add d", 1, "has no place"),
         ("compose", ":", "compose --add d", 1, "on one machine"),
     ],

@@ -31,7 +31,7 @@ def contents(folder: Path) -> dict[Path, bytes]:
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize(
-    "flags", ["--replicas 1", "--replicas 1 --secure", "--replicas 5", "--secure --registry-port 8081"]
+    "flags", ["--replicas 1 --insecure", "--replicas 1", "--replicas 5 --insecure", "--registry-port 8081"]
 )
 def test_each_pod_and_a_later_one_have_valid_settings(
     flags: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -54,7 +54,7 @@ def test_each_pod_and_a_later_one_have_valid_settings(
         check_listeners(config)
         check_cluster_settings(config)
         assert not list(security_warnings(config))
-        assert bool(config.sasl.max_reauth_ms) == ("--secure" in flags)
+        assert config.has_private_http() == ("--insecure" not in flags)
         assert (config.node.id, config.cluster_address(), config.max_workers(64)) == (node, (host, 9645), 1)
         assert config.voter_addresses() == {voter: (hosts[voter], 9645) for voter in list(hosts)[:-1]}
         assert config.node.rack == ("2" if node > 1 else None)
@@ -66,25 +66,25 @@ def test_each_pod_and_a_later_one_have_valid_settings(
         assert profiles.load_profile("./client.properties").admin_token == configured_admin_token(config)
         for endpoint in yaml.safe_load((out / "podmonitor.yaml").read_text())["spec"]["podMetricsEndpoints"]:
             assert ports[endpoint["port"]] == config.http.port
-            if config.http.private:
+            if config.has_private_http():
                 token = out / endpoint["authorization"]["credentials"]["key"]
                 assert token.read_text() == create_guard_and_save_tokens(config, out / "certs").read_token
 
 
-@pytest.mark.parametrize("flags", ["", "--secure"])
+@pytest.mark.parametrize("flags", ["", "--insecure"])
 def test_secrets_are_private_and_never_replaced(flags: str, tmp_path: Path) -> None:
     said = generate(tmp_path, *flags.split())
     before = contents(tmp_path)
     public = said + "".join(text.decode() for path, text in before.items() if path.stat().st_mode & 0o077)
     assert not re.search("[0-9a-f]{32}|PRIVATE KEY", public)
-    assert "apply them again" in generate(tmp_path, "--secure", code=1)
+    assert "apply them again" in generate(tmp_path, code=1)
     assert contents(tmp_path) == before
 
 
 def test_the_folder_has_the_command_that_renews_its_certificates(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    generate(tmp_path, "--secure")
+    generate(tmp_path)
     before = contents(tmp_path)
     monkeypatch.chdir(tmp_path)
     run(*shlex.split(Path("kustomization.yaml").read_text().partition("# logeion ")[2]))
@@ -110,5 +110,5 @@ def test_the_folder_has_the_command_that_renews_its_certificates(
     ],
 )
 def test_a_bad_option_is_named_and_nothing_is_written(flags: tuple[str, ...], tmp_path: Path) -> None:
-    assert flags[0] in generate(tmp_path, "--secure", *flags, code=2)
+    assert flags[0] in generate(tmp_path, *flags, code=2)
     assert not list(tmp_path.iterdir())

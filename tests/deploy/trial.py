@@ -167,7 +167,7 @@ def play(out: Path, hosts: list[Host]) -> list[int]:
 def test_ansible_secures_three_hosts_adds_one_and_systemd_keeps_them_running(hosts: list[Host], shared: Path) -> None:
     out, (first, second, third, fourth) = shared / "ansible", hosts
     health = f"{LOGEION} cluster health --wait 120"
-    run("generate", "ansible", "--secure", *ADDRESSES[:3], "--out", out)
+    run("generate", "ansible", *ADDRESSES[:3], "--out", out)
     shutil.copy(next(shared.glob("wheels/logeion-*")), out)
     assert play(out, hosts) == [2, 2, 2]
     assert first.sh("systemd-analyze verify /etc/systemd/system/logeion.service") == ""
@@ -198,7 +198,7 @@ def test_ansible_secures_three_hosts_adds_one_and_systemd_keeps_them_running(hos
 def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts: list[Host], shared: Path) -> None:
     out, [host] = shared / "one", hosts
     install = "/shared/one/install.sh 1 /shared/wheels/logeion-*"
-    run("generate", "ansible", *ADDRESSES[:3], "--out", out, "--registry-port", 8081)
+    run("generate", "ansible", "--insecure", *ADDRESSES[:3], "--out", out, "--registry-port", 8081)
     shutil.copy(next(shared.glob("wheels/logeion-*")), out)
     (out / "inventory.ini").write_text((out / "inventory.ini").read_text().partition("node-2")[0])
     settings = out / "node-1.toml"
@@ -235,7 +235,7 @@ def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts:
 @pytest.mark.parametrize("hosts", [ADDRESSES[:1]], indirect=True)
 def test_the_installer_compiles_a_wheel_of_another_python_if_it_can(hosts: list[Host], shared: Path) -> None:
     out, [host], [wheel] = shared / "foreign", hosts, shared.glob("wheels/logeion-*")
-    run("generate", "ansible", *ADDRESSES[:3], "--out", out)
+    run("generate", "ansible", "--insecure", *ADDRESSES[:3], "--out", out)
     (out / "node-1.toml").write_text(re.sub(r', "2@.*"', "", (out / "node-1.toml").read_text()))
     plain = "plain (the compiled code is for another Python or processor)"
     for cc, build in (("no-such-cc", plain), (os.environ.get("CC", ""), "compiled")):

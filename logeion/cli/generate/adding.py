@@ -22,7 +22,7 @@ from logeion.errors import ConfigError
 _BY_HAND = "add this host by hand, as docs/operate/lifecycle.md says"
 
 
-def add_host(out: Path, host: str, marker: str, secure: bool) -> int:
+def add_host(out: Path, host: str, marker: str, secure: bool | None) -> int:
     """Writes the files of the next node, and returns its id. ``marker`` is a file that this kind of folder has."""
     with translate_file_errors(out):
         nodes = _load_node_configs(out, marker)
@@ -68,13 +68,16 @@ def _load_node_configs(out: Path, marker: str) -> dict[int, Config]:
         raise CliError(str(error), "correct the file") from error
 
 
-def _next_node_file_list(out: Path, last: int, config: Config, secure: bool) -> str:
+def _next_node_file_list(out: Path, last: int, config: Config, secure: bool | None) -> str:
     """The next node's list of files; empty for a cluster without certificates."""
     path = out / f"node-{last}.files"
     if not path.exists():
         if secure or config.tls.cert_file or config.cluster.cert_file:
-            raise CliError(f"{out} was not written with --secure", _BY_HAND if config.tls.cert_file else "leave it out")
+            hint = _BY_HAND if config.tls.cert_file else "leave out --secure"
+            raise CliError(f"{out} was not generated as a secured cluster", hint)
         return ""
+    if secure is False:
+        raise CliError(f"{out} was generated as a secured cluster", "leave out --insecure")
     for key in (out / CERTS / "ca.key", out / CERTS / "cluster-ca.key"):
         # A new authority would make certificates that no node trusts.
         if not key.exists():

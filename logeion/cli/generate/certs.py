@@ -12,6 +12,7 @@ import click
 
 from logeion.addresses import is_valid_host
 from logeion.certificates import AUTHORITY_DAYS, DAYS, LOOPBACK, Authority, cert_and_key_paths
+from logeion.cli.generate.layout import ignore_in_git
 from logeion.cli.kit.common import CliError, print_table
 from logeion.cli.kit.paths import UserPath
 from logeion.errors import ConfigError
@@ -81,6 +82,7 @@ def issue_certificates(out: Path, wanted: Sequence[Wanted], days: int = DAYS, re
             authorities[certificate.authority].issue_certificate(
                 certificate.name, hosts=certificate.hosts, subject=certificate.subject, days=days
             )
+        ignore_in_git(out, ["/*.key"])
     except (OSError, ConfigError) as error:
         raise CliError(str(error), "restore the file, or name another directory with --out") from error
     return list(authorities)

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from logeion.actors.settings.addresses import format_address, is_wildcard_host
-from logeion.addresses import canonical_host, is_valid_host
+from logeion.addresses import canonical_host, is_loopback, is_valid_host
 from logeion.cli.generate import layout
 from logeion.cli.generate.adding import add_host
 from logeion.cli.generate.job_unit import OrJob
@@ -49,7 +49,7 @@ def _deploy_options(command: F) -> F:
 @click.command(cls=OrJob)
 @_hosts
 @_deploy_options
-def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
+def systemd(hosts: tuple[str, ...], secure: bool | None, add: bool, out: Path, registry_port: int | None) -> None:
     """Write each host's settings, the secrets, a unit and an installer.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
@@ -59,6 +59,7 @@ def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
     if add:
         nodes = _add_one_host(out, hosts, "install.sh", secure, registry_port)
     else:
+        secure = _is_secured(secure, hosts)
         nodes = _write_cluster_folder(out, hosts, secure, _render_systemd_files(out, hosts, secure, registry_port))
     print_out(f"Put a wheel into the folder:\n  {BUILD_WHEEL} --wheel-dir {_shell_quote(out)} CLONE_OF_LOGEION\nThen:")
     for node, host in nodes.items():
@@ -69,7 +70,7 @@ def systemd(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
 @click.command()
 @_hosts
 @_deploy_options
-def ansible(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
+def ansible(hosts: tuple[str, ...], secure: bool | None, add: bool, out: Path, registry_port: int | None) -> None:
     """Write an inventory and a playbook, beside the files for systemd.
 
     HOSTS are the addresses or names by which clients and the other hosts reach them.
@@ -77,6 +78,7 @@ def ansible(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
     if add:
         nodes = _add_one_host(out, hosts, "inventory.ini", secure, registry_port)
     else:
+        secure = _is_secured(secure, hosts)
         rows = [layout.ansible_inventory_line(node, host) for node, host in enumerate(hosts, 1)]
         more = {"inventory.ini": "".join(["[logeion]\n", *rows]), "playbook.yml": render_template("playbook.yml")}
         nodes = _write_cluster_folder(
@@ -89,7 +91,7 @@ def ansible(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
 @click.command()
 @click.argument("hosts", nargs=-1, callback=_validate_hosts)
 @_deploy_options
-def compose(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry_port: int | None) -> None:
+def compose(hosts: tuple[str, ...], secure: bool | None, add: bool, out: Path, registry_port: int | None) -> None:
     """Write a Compose file, each node's settings and the secrets.
 
     With HOSTS, each host runs one container in the host's network. Without HOSTS, three containers run on this machine.
@@ -97,6 +99,7 @@ def compose(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
     if add:
         nodes = _add_one_host(out, hosts, "compose.yaml", secure, registry_port)
     else:
+        secure = _is_secured(secure, hosts)
         texts = _render_compose_files(out, hosts, secure, registry_port)
         nodes = _write_cluster_folder(
             out, hosts or CONTAINERS, secure, texts, () if hosts else ("127.0.0.1", "localhost")
@@ -111,6 +114,11 @@ def compose(hosts: tuple[str, ...], secure: bool, add: bool, out: Path, registry
     if not hosts:
         print_out("  docker compose up -d")
     _print_next_steps(out, nodes if hosts else {1: "127.0.0.1"}, secure, add)
+
+
+def _is_secured(asked: bool | None, hosts: Sequence[str]) -> bool:
+    """Without hosts, Compose publishes its ports only on loopback."""
+    return not all(is_loopback(layout.bind_address(host)) for host in hosts) if asked is None else asked
 
 
 def _render_systemd_files(out: Path, hosts: Sequence[str], secure: bool, registry_port: int | None) -> dict[str, str]:
@@ -171,7 +179,7 @@ def _write_cluster_folder(
 
 
 def _add_one_host(
-    out: Path, hosts: Sequence[str], marker: str, secure: bool, registry_port: int | None
+    out: Path, hosts: Sequence[str], marker: str, secure: bool | None, registry_port: int | None
 ) -> dict[int, str]:
     if len(hosts) != 1:
         raise click.UsageError("--add takes one host")
@@ -184,7 +192,7 @@ def _shell_quote(path: Path) -> str:
     return shlex.quote(str(path))
 
 
-def _print_next_steps(out: Path, nodes: dict[int, str], secure: bool, add: bool) -> None:
+def _print_next_steps(out: Path, nodes: dict[int, str], secure: bool | None, add: bool) -> None:
     node, host = min(nodes.items())
     if add:
         print_out(f"Give the node its share with: logeion cluster rebalance --onto {node}")
@@ -196,4 +204,4 @@ def _print_next_steps(out: Path, nodes: dict[int, str], secure: bool, add: bool)
         print_out("Keep the folder, and copy it to no host as a whole: it has the keys of the authorities.")
     else:
         print_out(f"Check with: logeion cluster health --wait 60 -b {format_address(host, KAFKA_PORT)}")
-        print_out("Clients need no password. Keep the ports in a network that you trust, or generate with --secure.")
+        print_out("Clients need no password: whoever reaches the ports can read and delete all records.")

@@ -115,12 +115,12 @@ def _regex_validator(pattern: str, wanted: str) -> Callable[[click.Context, clic
 )  # fmt: skip
 @layout.out_option
 @layout.registry_port_option
-def kubernetes(out: Path, **options: Any) -> None:
+def kubernetes(out: Path, secure: bool | None, **options: Any) -> None:
     """Write a StatefulSet with its services, disruption budget, settings and secrets.
 
     `kubectl apply -k FOLDER` applies them. To change the cluster later, edit the files and apply them again.
     """
-    cluster = Cluster(**options)
+    cluster = Cluster(secure=secure is not False, **options)
     layout.check_registry_port(cluster.registry_port, cluster.secure)
     if cluster.replicas == 2:
         raise click.UsageError("--replicas: two nodes stop when either fails; use 3 or more, or 1 for development")
@@ -167,15 +167,13 @@ def _render_plaintext_files(cluster: Cluster) -> tuple[dict[str, str], list[str]
 
 
 def _render_secured_files(cluster: Cluster, out: Path) -> tuple[dict[str, str], list[str]]:
-    """The same with ``--secure``. A mounted secret has no folders."""
+    """The same for a secured cluster. A mounted secret has no folders."""
     of_hosts = render_secured_files(
         out, cluster.hosts, cluster.bootstrap_servers, cluster.registry_port, installer=True
     )
     texts = {name: text for name, text in of_hosts.items() if not name.startswith("node-")}
     texts["node.toml"] = _settings_for_all_pods(of_hosts["node-1.toml"]).replace(f'"{CERTS}/', '"')
     texts["client.properties"] = texts["client.properties"].replace(f"/{CERTS}/", "/")
-    # No newline: the secret's value goes into an HTTP header.
-    texts[tokens.READ] = tokens.derive_token(texts[tokens.ADMIN].strip().encode(), tokens.READ)
     return texts, of_hosts["node-1.files"].split()
 
 
@@ -238,5 +236,5 @@ def _print_next_steps(cluster: Cluster, out: Path) -> None:
             f"They trust {out / CERTS / 'ca.pem'}. The password of the user admin is in {out / 'admin.properties'}."
         )
     else:
-        print_out("They need no password. Unless you trust all pods, generate with --secure.")
-    print_out("Keep the folder, and keep its secrets out of version control.")
+        print_out("They need no password: every pod can read and delete all records.")
+    print_out("Keep the folder: it has the cluster's secrets.")

@@ -19,14 +19,16 @@ from logeion.cli.kit.terminal import print_out
 
 KAFKA_PORT, SECURED_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9093, 9644, 9645
 SECRETS = ("cluster.secret", ".env", "users", "admin.token", "read.token", "admin.properties", "client.properties")
+# The operator adds this secret, for an object store.
+STORE_KEYS = "tiering.keys"
 HOST_NETWORK = "network_mode: host"
 _EXISTS = "edit the files there, add a host with --add, or name another folder with --out"
 
 
 def secure_option(command: F) -> F:
-    """Adds ``--secure``."""
-    what = "With TLS, passwords and ACLs, and the console over TLS."
-    return click.option("--secure", is_flag=True, help=what)(command)
+    """Adds ``--secure`` and ``--insecure``. With neither, the value is None."""
+    what = "With or without TLS, passwords and ACLs.  [default: secure, unless all ports stay on loopback]"
+    return click.option("--secure/--insecure", default=None, help=what)(command)
 
 
 def out_option(command: F) -> F:
@@ -94,6 +96,15 @@ def check_files_absent(out: Path, names: Iterable[str], hint: str = _EXISTS) -> 
             raise CliError(f"{out / name} exists", hint)
 
 
+def ignore_in_git(folder: Path, patterns: Iterable[str]) -> None:
+    """Adds the patterns that the folder's .gitignore lacks. Raises OSError."""
+    with open(folder / ".gitignore", "a+", encoding="utf-8", errors="replace") as file:
+        file.seek(0)
+        text = file.read()
+        if missing := [pattern for pattern in patterns if pattern not in text.splitlines()]:
+            file.write("\n" * bool(text) + "\n".join(["# Logeion's secrets", *missing, ""]))
+
+
 def write_new_files(out: Path, texts: Mapping[str, str]) -> None:
     """Writes new files. Only their owner can read the secrets."""
     with translate_file_errors(out):
@@ -104,4 +115,6 @@ def write_new_files(out: Path, texts: Mapping[str, str]) -> None:
             (out / name).write_bytes(text.encode())
             # A container's user must read the settings, whatever the umask is.
             (out / name).chmod(0o600 if name in SECRETS else 0o755 if name.endswith(".sh") else 0o644)
+        if names := [name for name in SECRETS if name in texts]:
+            ignore_in_git(out, [f"/{name}" for name in (*names, STORE_KEYS)])
     print_out(f"wrote into {out}: {' '.join(texts)}")

@@ -177,7 +177,9 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
     metavar="[https://]HOST:PORT",
     help="Print the configuration that scrapes this admin HTTP, in place of the rules. Once for each node.",
 )
-@click.option("--token-file", default="", metavar="FILE", help="Where Prometheus finds read.token (for http.private).")
+@click.option(
+    "--token-file", default="", metavar="FILE", help="Where Prometheus finds read.token, if nodes are secured."
+)
 @click.option("--ca-file", default="", metavar="FILE", help="Where Prometheus finds the nodes' authority (for HTTPS).")
 def prometheus(nodes: tuple[str, ...], token_file: str, ca_file: str) -> None:
     """Print alerting rules for Prometheus, or its configuration.

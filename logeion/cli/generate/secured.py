@@ -1,4 +1,4 @@
-"""What ``--secure`` adds to a deployment: certificates, the first users, the admin token and profiles."""
+"""What secures a deployment: certificates, the first users, the tokens and profiles."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import javaproperties
 from logeion.cli.generate import layout
 from logeion.cli.generate.certs import issue_certificates, node_cert_specs
 from logeion.cli.kit.common import translate_file_errors
+from logeion.console import tokens
 
 CERTS = "certs"
 # The installer has a user of its own, so that it still works after the admin's password has changed.
@@ -44,6 +45,8 @@ def render_secured_files(
     for node in range(1, len(hosts) + 1):
         own = [f"{CERTS}/{name}-{node}.{ending}" for name in ("node", "cluster") for ending in ("pem", "key")]
         texts[f"node-{node}.files"] = "\n".join([*own, f"{CERTS}/ca.pem", f"{CERTS}/cluster-ca.pem", *shared, ""])
+    # For Prometheus. No newline: Kubernetes puts a secret's value into an HTTP header as it is.
+    texts[tokens.READ] = tokens.derive_token(token.encode(), tokens.READ)
     return (
         texts
         | shared

@@ -149,12 +149,12 @@ config show --origin --config node.toml
 log dump logeion-data/orders-0 --records
 log verify logeion-data/orders-0
 generate certs --node a.example --client admin
-generate systemd --secure 10.0.0.1 10.0.0.2 10.0.0.3
+generate systemd 10.0.0.1 10.0.0.2 10.0.0.3
 generate systemd --add 10.0.0.4  # one more host
 generate systemd run --name billing -n 4 -- python billing.py
 generate ansible 10.0.0.1 10.0.0.2 10.0.0.3
 generate compose  # three nodes on this machine
-generate kubernetes --secure --image registry.example/logeion:1
+generate kubernetes --image registry.example/logeion:1
 completion bash  # in ~/.bashrc: eval "$(logeion completion bash)"
 demo --kill node
 """

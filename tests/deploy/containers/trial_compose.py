@@ -136,14 +136,14 @@ def follow(shell: Shell, said: str) -> None:
 
 
 def test_three_plain_hosts_start_by_the_printed_commands(shell: Shell, hosts: None) -> None:
-    follow(shell, shell(f"logeion generate compose {' '.join(HOSTS[:3])} --out ."))
+    follow(shell, shell(f"logeion generate compose --insecure {' '.join(HOSTS[:3])} --out ."))
     for container in CONTAINERS:
         check_node(container)
     assert "3 nodes" in shell(f"{HEALTH} -b {HOSTS[0]}:9092")
 
 
 def test_three_secured_hosts_lose_no_record_and_a_fourth_joins(shell: Shell, hosts: None) -> None:
-    home, said = shell.folder, shell(re.findall(r"`(logeion generate compose --secure 10.*?)`", MANUAL)[0])
+    home, said = shell.folder, shell(re.findall(r"`(logeion generate compose 10.*?)`", MANUAL)[0])
     shell.folder /= "deploy"
     shell.environment["LOGEION_PROFILE"] = "admin.properties"
     follow(shell, said)

@@ -96,8 +96,7 @@ def test_a_directory_of_kafka_keeps_the_data_once_it_is_writable_and_is_not_repl
     (tmp_path / "meta.properties").write_text("version=1\nnode.id=1\n")
     words = (f"--volume={tmp_path}:/data", "-eLOGEION_NODE__DATA_DIR=/data", IMAGE)
     tmp_path.chmod(0o755)
-    start(*words)
-    assert "cannot write /data" in logs("logeion")
+    assert "/data belongs to root" in podman("run", "--rm", *words, code=1)
     os.chown(tmp_path, 9092, 9092)
     start(*words)
     run("topic", "create", "orders", "-b", BOOTSTRAP)
@@ -106,12 +105,12 @@ def test_a_directory_of_kafka_keeps_the_data_once_it_is_writable_and_is_not_repl
     assert "chown -R 1000" in podman("run", "--rm", "--user=1000:0", *words, code=1)
 
 
-def test_a_container_starts_despite_variables_that_the_earlier_image_ignored(tmp_path: Path) -> None:
+def test_an_unusable_directory_or_address_ends_the_container(tmp_path: Path) -> None:
     os.chown(tmp_path, 1000, 1000)
     tmp_path.chmod(0o700)
-    start(f"--volume={tmp_path}:/data", "-eLOGEION_NODE__DATA_DIR=/data/a", "-eLOGEION_LISTENERS__BIND=10.0.0.1", IMAGE)
-    assert "cannot write /data" in logs("logeion") and "BIND has no effect" in logs("logeion")
-    run("topic", "create", "orders", "-b", BOOTSTRAP)
+    words = (f"--volume={tmp_path}:/data", "-eLOGEION_NODE__DATA_DIR=/data/a")
+    assert "/data belongs to" in podman("run", "--rm", *words, IMAGE, code=1)
+    assert "10.0.0.1" in podman("run", "--rm", "-eLOGEION_LISTENERS__BIND=10.0.0.1", IMAGE, code=1)
 
 
 def test_a_users_command_with_a_directory_keeps_it_and_stays_on_loopback() -> None:

@@ -68,7 +68,7 @@ def racks(load: Load) -> list[str | None]:
 
 
 def test_one_small_pod_serves_and_keeps_its_records(cluster: Deployment) -> None:
-    cluster.generate("--registry-port", "8081", replicas=1)
+    cluster.generate("--insecure", "--registry-port", "8081", replicas=1)
     cluster.apply()
     cluster.await_ready("the first start", 1)
     seen = cluster.shell("kubectl exec logeion-1 -- cat /proc/self/status /proc/mounts /proc/net/route")
@@ -91,7 +91,7 @@ def test_one_small_pod_serves_and_keeps_its_records(cluster: Deployment) -> None
 
 def test_the_recipes_for_outside_clients_prometheus_zones_and_larger_volumes(cluster: Deployment) -> None:
     cluster.host.set_zone("1")
-    cluster.generate("--secure", "--registry-port", "8081")
+    cluster.generate("--registry-port", "8081")
     variable, service = blocks("Clients outside Kubernetes")
     cluster.edit("logeion.yaml", "client.properties\n", "client.properties\n" + textwrap.indent(variable, " " * 12))
     with open(cluster.folder / "logeion.yaml", "a") as file:
@@ -125,7 +125,7 @@ def enlarge_volumes(cluster: Deployment) -> None:
 
 
 def test_the_pods_lose_no_record_through_faults_and_a_change_of_their_number(cluster: Deployment) -> None:
-    cluster.generate()
+    cluster.generate("--insecure")
     cluster.edit("node.toml", "[topics]", "[replica]\nfetch_max_bytes = 500\n[topics]")
     cluster.apply()
     cluster.await_ready("the first start")
@@ -184,7 +184,7 @@ def test_no_record_waits_for_dns_in_three_rolling_updates(cluster: Deployment) -
         cluster.update(f"a change of {name}")
         print(f"the longest waits so far: {load.longest_waits()}")
 
-    cluster.generate("--secure")
+    cluster.generate()
     cluster.apply()
     cluster.await_ready("the first start")
     cluster.host.ctr("images", "tag", IMAGE, f"{IMAGE}-2")

@@ -48,8 +48,8 @@ def test_the_pods_spread_over_the_hosts_and_share_one_if_they_must(api: Api, tmp
 @pytest.mark.parametrize(
     ("namespace", "name", "flags"),
     [
-        ("7", "no", "--storage 1.5Ti --storage-class 1 --image registry.example:5000/a/b:1.0"),
-        ("n" * 63, "a" * 52, "--secure --registry-port 8081 --cluster-domain k.test"),
+        ("7", "no", "--insecure --storage 1.5Ti --storage-class 1 --image registry.example:5000/a/b:1.0"),
+        ("n" * 63, "a" * 52, "--registry-port 8081 --cluster-domain k.test"),
     ],
     ids=["words of YAML", "longest names"],
 )
