@@ -146,6 +146,14 @@ def scrape(node, environment):
         yield run
 
 
+def test_the_check_reads_a_secured_node_with_its_token(scrape, tmp_path):
+    (tmp_path / "node.toml").write_text("[acls]\nenabled = true\n")
+    with running_broker(tmp_path, "--config", str(tmp_path / "node.toml")) as secured:
+        instance = yaml.safe_load(FILES["logeion.yaml"].replace("127.0.0.1:9644", secured.admin))["instances"][0]
+        login = yaml.safe_load(FILES["secured.yaml"].replace("/etc/datadog-agent", str(secured.data)))
+        assert "logeion.brokers" in [name for name, _, _ in scrape(instance | login)["series"]]
+
+
 def commit_start(node, group, topic, partitions):
     consumer = KafkaConsumer(bootstrap_servers=node.bootstrap, group_id=group, enable_auto_commit=False)
     try:
