@@ -63,7 +63,8 @@ class Revocation(Component):
         start_time_slicing()
         closed: Counter[str] = Counter()
         async for connection, session in iter_yielding(list(self._sessions.items())):
-            if session.is_revoked() and self._sessions.pop(connection, None):
+            if connection in self._sessions and session.is_revoked():
+                self.remove_connection(connection)
                 closed[session.user] += 1
                 if connection.changes_own_user:
                     self.start_timer(OWN_CHANGE_S, partial(connection.close, _REASON))
