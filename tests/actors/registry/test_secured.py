@@ -23,7 +23,7 @@ from logeion.wire import apis
 from logeion.wire.errors import ClusterAuthorizationFailedError
 from tests.harness.polling import until
 from tests.harness.registry import ANSWER_S, Rest, record
-from tests.harness.secured import AUDIENCE, PASSWORDS, RULES, Secrets, Signer
+from tests.harness.secured import AUDIENCE, ISSUER, PASSWORDS, RULES, Secrets, Signer
 from tests.harness.wire_client import WireClient
 
 pytestmark = pytest.mark.second_tier
@@ -63,6 +63,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         "sasl.mechanisms": "PLAIN,OAUTHBEARER",
         "sasl.users_file": f"{folder}/users",
         "sasl.jwks_file": f"{folder}/jwks.json",
+        "sasl.issuer": ISSUER,
         "sasl.audience": AUDIENCE,
         "acls.enabled": "true",
         "acls.super_users": "User:alice",
