@@ -19,6 +19,7 @@ from .mirror_changes import *
 from .mirrors import *
 from .monitor import *
 from .offsets import *
+from .old_records import *
 from .partition import *
 from .processes import *
 from .queues import *

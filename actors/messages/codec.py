@@ -17,6 +17,7 @@ from .mirror_changes import AnyMirrorChange
 from .mirrors import AnyMirrorMessage
 from .monitor import AnyMonitorMessage
 from .offsets import AnyOffsetMessage
+from .old_records import AnyOldRecordsMessage
 from .partition import AnyPartitionMessage
 from .processes import AnyProcessMessage
 from .queues import AnyQueueMessage
@@ -49,6 +50,7 @@ AnyMessage = (
     | AnyRepairMessage
     | AnyRegistryMessage
     | AnyOffsetMessage
+    | AnyOldRecordsMessage
     | AnyTransactionMessage
     | AnyQueueMessage
     | AnySteeringMessage

@@ -38,6 +38,7 @@ from .chaos.steering import NodeSteering
 from .controller_lane import BEAT_S, ControllerLane
 from .cut_off import CutOffWatch
 from .disk import clean_shutdown
+from .disk.room_maker import RoomMaker
 from .disk.sweeper import Sweeper
 from .disk.watch import DiskWatch
 from .findings.local import LocalFindings
@@ -132,6 +133,7 @@ class NodeShell(Shell):
         self._cpu = CpuWatch(spec.node, self._list_serving_pids)
         self._log_limit = LogLimit(self.loop.time)
         self._sweeper = Sweeper(self.system, self.data_dir, self._post_event)
+        self._room_maker = RoomMaker(self.loop, self._list_worker_lanes, lambda: self._ready)
         # Without another voter, no new leader could be elected while this disk hangs.
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
         self._disk = DiskWatch(self.system, spec.run_dir, hung_s, needed=lambda: bool(self.machine.beats.voters))
@@ -537,6 +539,14 @@ class NodeShell(Shell):
     @handles(m.AwaitSweep)
     def _reply_when_sweep_done(self, lane: Lane, request: int, message: m.AwaitSweep) -> None:
         self._sweeper.swept.add_done_callback(lambda _: lane.reply(request, m.Done()))
+
+    @handles(m.MakeRoom)
+    async def _make_room(self, lane: Lane, request: int, message: m.MakeRoom) -> m.Message:
+        await self._room_maker.make_room()
+        return m.Done()
+
+    def _list_worker_lanes(self) -> list[Lane]:
+        return [lane for lane in self._lanes.values() if _peer_hello(lane).kind == WORKER]
 
     @handles(m.AwaitReady)
     def _reply_when_ready(self, lane: Lane, request: int, message: m.AwaitReady) -> None:

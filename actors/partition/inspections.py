@@ -2,6 +2,7 @@
 
 A batch waits while its records are read, for the schema registry, or until the files of a resting log are open again.
 It also waits for a turn if it rolls the log, because all partitions of a topic reach ``segment.ms`` together.
+On a full disk it waits while the node deletes old records.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from logeion.wire.errors import KafkaError, NotEnoughReplicasError, StorageError
 from ..runtime.loop.actor_scope import do_nothing
 from ..runtime.loop.pacer import Line
 from ..runtime.system import System
+from ..storage.room import Room
 from .effects import Mail
 from .writer import Batch
 
@@ -39,6 +41,7 @@ class Inspections:
         self,
         log: Log,
         system: System,
+        room: Room,
         accept: Callable[[Mail, Batch], object],
         refuse: Callable[[Mail, KafkaError], object],
         write: Callable[[], object],
@@ -47,6 +50,7 @@ class Inspections:
     ) -> None:
         self._log = log
         self._system = system
+        self._room = room
         self._accept, self._refuse, self._write = accept, refuse, write
         # None until the first batch has to wait.
         self._line: Line | None = None
@@ -66,7 +70,11 @@ class Inspections:
             or needs_record_inspection(header, log.config, self._system.now_ms())
             or (not log.is_suspended and log.would_roll_by_age(header))
         )
-        if not needed and (self._line is None or not self._line.job_count):
+        if (
+            not needed
+            and (self._line is None or not self._line.job_count)
+            and (self._room.claim(len(batch.frame.data)) or not self._room.may_get_room)
+        ):
             self._accept(mail, batch)
             return
         line = self._ensure_job_queue()
@@ -136,6 +144,9 @@ class Inspections:
             # The traceback and the cause would keep the decompressed records in memory.
             error.__cause__ = error.__context__ = None
             batch.inspected = error.with_traceback(None)
+        if not mail.writer and not self._room.claim(len(view)) and self._room.may_get_room:
+            self._write()  # the batches before it have room
+            yield from self._room.wait_for_room(len(view), mail.deadline)
         self._bytes -= len(view)
         if isinstance(batch.inspected, NotEnoughReplicasError):
             self._refuse(mail, batch.inspected)  # so that no later batch of its producer passes it

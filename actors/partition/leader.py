@@ -139,8 +139,16 @@ class LeaderService:
         self._mail: list[Mail] = []
         # None until the first batch is posted.
         self._plan_drain: Callable[[], object] | None = None
+        self._room = Room(system, log.store.directory)
         self._inspections = Inspections(
-            log, system, self._accept_batch, self._refuse_batch_before_queueing, self._flush_appends, path.parent, topic
+            log,
+            system,
+            self._room,
+            self._accept_batch,
+            self._refuse_batch_before_queueing,
+            self._flush_appends,
+            path.parent,
+            topic,
         )
         self._system = system
         self._key = hello.topic_id or "", hello.partition or 0
@@ -168,7 +176,6 @@ class LeaderService:
             now=loop.time(),
         )
         self.feeder: Feeder = Feeder(log, system, self._on_send_log_failed)
-        self._room = Room(system, log.store.directory)
         self._on_full = on_full
         # Whether each follower had room for producers at its last fetch.
         self._has_room: dict[int, bool] = {}
@@ -392,6 +399,7 @@ class LeaderService:
         if self._verification is not None:
             self._verification.on_mailbox_drained()
         self._run_effects(self.machine.admit_batches(mail))
+        self._room.drop_claims()
         self.upkeep.on_log_appended()
 
     def disk_problem(self) -> str:

@@ -127,7 +127,7 @@ class Writer:
         results: list[Written | errors.KafkaError | None] = []
         batches: list[tuple[Data, BatchHeader]] = []
         view: Data
-        room = self._room.measure_unless_plenty().free_bytes_for_producers
+        room = self._room.measure_for_write()
         for item in mail:
             batch = item.batch
             try:
@@ -186,6 +186,7 @@ class Writer:
                         broken = info
                     elif isinstance(info, errors.StorageError):
                         self._remember_refusal(item)
+                        self._room.on_write_found_no_space()
                         self._on_full()
                     result = to_kafka_error(info)
             settled.append(result)
@@ -204,6 +205,7 @@ class Writer:
             self._log.append_fetched(batches, now_ms=now_ms)
         except errors.StorageError as error:
             if is_disk_full(error):
+                self._room.on_write_found_no_space()
                 self._on_full()
             raise
 

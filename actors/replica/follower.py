@@ -458,6 +458,7 @@ class FollowerService:
             # If the log rolled, it has kept a part of the payload. Only a new start takes account of that part.
             self._fatal(error)
         else:
+            self.upkeep.room.on_write_found_no_space()
             self._on_disk_full(str(error))
 
     def _on_appended(self, before: int, epoch: int, size: int) -> None:

@@ -35,10 +35,25 @@ _random = random.SystemRandom()
 
 
 class DiskSpace:
-    """The loop time until which the data directory's disk is known to have plenty of room (``storage/room.py``)."""
+    """What the logs of a worker know of the data directory's disk (``storage/room.py``). Times are the loop's."""
 
     def __init__(self) -> None:
+        # Until when the disk is known to have plenty of room.
         self.plenty_until: float = float("-inf")
+        # The used and the free bytes, and until when they count as recent.
+        self.usage: tuple[int, int] = (0, 0)
+        self.usage_until: float = float("-inf")
+        # Has Node delete old records if the disk is over half full. Only a worker has it (``tree/old_records.py``).
+        self.ask_for_room: Callable[[], None] | None = None
+        # The most free bytes since an append has asked for that.
+        self.most_free: int = 0
+        # When the last question that Node has answered was asked, and until when a full disk needs no other.
+        self.settled_from: float = float("-inf")
+        self.settled_until: float = float("-inf")
+        # Whether a write has found no space on a disk that tells of plenty, as under a user's quota.
+        self.has_hidden_limit: bool = False
+        # As in the last ``DeleteOldSegments``.
+        self.deleted_until_ms: int | None = None
 
 
 class System:

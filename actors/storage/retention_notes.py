@@ -28,6 +28,8 @@ def format_local_cause(config: LogConfig, *, by_size: bool) -> str:
     """Why the log's own retention deletes records."""
     if by_size:
         return f"the partition is larger than retention.bytes={config.retention_bytes}"
+    if config.retention_is_minimum:
+        return "no retention.ms is set, they are older than seven days, and the disk is over half full"
     return f"their timestamps are older than retention.ms={config.retention_ms}"
 
 

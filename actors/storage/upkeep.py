@@ -9,19 +9,23 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from logeion.log.disk.segments import REMOVALS_MAX
 from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
 from logeion.log.steps import Steps
 from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
-from ..messages import RemoteTier, Slice
+from ..messages import OldSegment, RemoteTier, Slice
 from ..runtime.files.reserve import max_worker_count
 from ..runtime.loop.actor_scope import do_nothing
 from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs
+from .oldest_first import bytes_over_half
 from .retention_notes import format_deletion_message, format_local_cause, format_remote_cause, format_stall_warning
 from .room import Room
 from .syncer import LogSyncer
@@ -37,6 +41,8 @@ STALL_LOG_S = 86_400.0
 SHORT_CHECK_S = 1.0
 # How often a tiered log is checked unless it rests, how soon after a roll, and how long after a failed retention.
 TIERS_CHECK_S, ROLLED_S, FAILED_S = 1.0, 0.05, 10.0
+# A disk that has just lost old records is below half by about a segment: by less than one of this many parts.
+NEAR_HALF_PARTS = 16
 
 
 def _free_bytes_for_compaction(room: Room) -> int:
@@ -90,6 +96,9 @@ class Upkeep:
         # Set while retention waits for its turn.
         self._retaining: Line | None = None
         self._failed_at = float("-inf")
+        # The end of the old records that the last check has left to Node, and whether a job deletes some for Node.
+        self._overdue_end = 0
+        self._is_releasing = False
         # The warning, while a future timestamp stalls retention.
         self.stall: str = ""
         self._stall_logged_at = float("-inf")
@@ -194,6 +203,81 @@ class Upkeep:
             if self._log.config.compact:
                 self.compaction.start_now()
 
+    def list_old_segments(self, actor: str, wanted_bytes: int) -> list[OldSegment]:
+        """The first segments that Node may delete, up to these bytes. A log at rest stays at rest."""
+        found: list[OldSegment] = []
+        for newest_ms, end, size in self._find_old_segments(wanted_bytes):
+            found.append(OldSegment(newest_ms, actor, end, size, end <= self._overdue_end))
+        if len(found) == REMOVALS_MAX:
+            found[-1] = replace(found[-1], has_more=True)
+        return found
+
+    def _find_old_segments(self, wanted_bytes: int) -> list[tuple[int, int, int]]:
+        found: list[tuple[int, int, int]] = []
+        # Retention cannot pass a segment that cannot be read.
+        with contextlib.suppress(StorageError):
+            for segment in (
+                () if self._changes_tier else self._log.retention.old_segments(self._log.config, self._now_ms())
+            ):
+                found.append(segment)
+                wanted_bytes -= segment[2]
+                if wanted_bytes <= 0:
+                    break
+        return found
+
+    def delete_old_segments(self, end: int, done: Callable[[], None]) -> None:
+        """Delete the segments before this offset, as far as Node still may. Their space is free at once."""
+        self._is_releasing = True
+        self.jobs.queue_job("old", partial(self._release_before, end), partial(self._on_released, done))
+
+    @property
+    def is_freeing_space(self) -> bool:
+        """Whether segments are about to leave the log."""
+        return self._is_releasing or self._log.retention.first_segment_is_obsolete()
+
+    def free_space(self, done: Callable[[], None]) -> None:
+        """On a full disk: do what retention has due, and remove the files of deleted records."""
+        of = self._log
+        try:
+            is_due = of.retention.can_free_space or of.retention.is_due(of.config, self._now_ms())
+        except StorageError:
+            is_due = False  # the periodic check reports it
+        if is_due and not self._is_releasing:
+            self.delete_old_segments(0, done)
+        else:
+            done()
+
+    def _release_before(self, end: int) -> None:
+        retention = self._log.retention
+        retention.released_end = 0 if self._changes_tier else end
+        try:
+            self._apply_retention()
+        finally:
+            retention.released_end = 0
+        retention.free_space_now()
+        while self._log.segment_files.deleted_bytes:
+            retention.free_space_now()
+
+    def _on_released(self, done: Callable[[], None], result: Callable[[], None]) -> None:
+        self._is_releasing = False
+        self._on_retention_done(result)
+        done()
+
+    def effective_retention_ms(self) -> int:
+        """The age at which records go from this disk now; -1 if none go for their age. Uses no file of the log."""
+        config = self._log.config
+        if not config.delete:
+            return -1
+        if not config.retention_is_minimum:
+            return config.retention_ms
+        if self._log.tier_id:
+            return -1
+        used, free = self.room.recent_used_and_free_bytes()
+        excess, until_ms = bytes_over_half(used, free), self._system.disk_space.deleted_until_ms
+        if until_ms is not None and excess > -(used + free) // NEAR_HALF_PARTS:
+            return max(self._now_ms() - until_ms, config.retention_ms)
+        return config.retention_ms if excess > 0 else -1
+
     def queue_trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
         """``Log.delete_records_before`` as a disk job. It replaces a trim that waits."""
         self.jobs.queue_job(
@@ -230,6 +314,8 @@ class Upkeep:
             self.stall = format_stall_warning(
                 self._name, config, self._log.retention.newest_timestamp_to_expire(config, remote_ms), self._now_ms()
             )
+        if self.stall and self.effective_retention_ms() < 0:
+            self.stall = ""
         if self.stall and self._loop.time() >= self._stall_logged_at + STALL_LOG_S:
             self._stall_logged_at = self._loop.time()
             log.warning("%s", self.stall)
@@ -321,6 +407,7 @@ class Upkeep:
         of, now_ms = self._log, self._now_ms()
         of.producer_states.expire_idle_producers(now_ms - of.config.producer_id_expiration_ms)
         self.check_retention_stall()
+        self._offer_old_segments()
         try:
             frees = of.retention.can_free_space and self.room.measure_free_space().is_low_on_space
             due = frees or self._target_start_offset() > of.start_offset or of.retention.is_due(of.config, now_ms)
@@ -328,6 +415,13 @@ class Upkeep:
             due = True  # the job meets the error again, and still frees what it can
         if due:
             self.jobs.queue_job("retention", self._apply_retention, self._on_retention_done, urgent=False)
+
+    def _offer_old_segments(self) -> None:
+        """Node chooses among the old records of all logs."""
+        self._overdue_end = 0
+        if self._find_old_segments(1) and bytes_over_half(*self.room.measure_used_and_free_bytes()) > 0:
+            self._overdue_end = self._log.end_offset
+            self.room.ask_for_room()
 
     def _target_start_offset(self) -> int:
         return -1 if self.tiers is None else self.tiers.target_start_offset

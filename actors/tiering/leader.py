@@ -182,12 +182,12 @@ class Leader(Role):
                 continue
             if dropped:
                 self._retained, spans = spans[dropped - 1].end, spans[dropped:]
-                self._retained_by = (config.retention_ms, config.retention_bytes)
+                self._retained_by = (config.chosen_retention_ms(), config.retention_bytes)
             if not spans or not spans[0].level:
                 break
             async with self.context.requests:
                 spans = [*await claim.remote.read_manifest_page(spans[0]), *spans[1:]]
-        if spans and config.delete and config.retention_ms >= 0:
+        if spans and config.delete and config.chosen_retention_ms() >= 0:
             left_ms = spans[0].youngest_ms + config.retention_ms + 1 - now_ms
             self._expires_at = self.loop.time() + left_ms / 1000
 

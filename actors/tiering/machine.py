@@ -105,7 +105,7 @@ def count_expired_spans(spans: Sequence[Span], local: LocalTier, config: LogConf
     size = sum(span.size for span in spans) + _local_only_bytes(local, spans[-1].end)
     for number, span in enumerate(spans):
         size -= span.size
-        too_old = 0 <= config.retention_ms < now_ms - span.youngest_ms
+        too_old = 0 <= config.chosen_retention_ms() < now_ms - span.youngest_ms
         if not (too_old or 0 <= config.retention_bytes <= size or span.end <= local.log_start):
             return number
     return len(spans)

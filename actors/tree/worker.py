@@ -36,6 +36,7 @@ from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import Shared
 from . import log_figures
 from .load_meter import LoadMeter
+from .old_records import OldRecords
 from .search_reads import SearchReads
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -74,6 +75,7 @@ class WorkerShell(Shell):
         self._stopped = 0
         self._paused: set[Resident] = set()
         self._rounds = Rounds(self.loop)
+        self._old_records = OldRecords(self, self.residents)
         self._finder = Finder(self.system)
         # Set when no actor is left that has served.
         self._quiet = asyncio.Event()
@@ -109,6 +111,15 @@ class WorkerShell(Shell):
         return m.SyncsDescribed(
             usual_s=times.typical_wait_s(self.loop.time()), counts=times.counts, total_s=times.total_s
         )
+
+    @handles(m.ListOldSegments)
+    async def _list_old_segments(self, lane: Lane, request: int, message: m.ListOldSegments) -> m.Message:
+        return await self._old_records.list_segments()
+
+    @handles(m.DeleteOldSegments)
+    async def _delete_old_segments(self, lane: Lane, request: int, message: m.DeleteOldSegments) -> m.Message:
+        await self._old_records.delete_segments(message)
+        return m.Done()
 
     @handles(m.MoveLeader)
     def _on_move_leader(self, lane: Lane, request: int, message: m.MoveLeader) -> None:

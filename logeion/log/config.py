@@ -565,7 +565,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _index_by_name(
         LONG,
         "604800000",
         range_validator(-1, LONG_MAX),
-        "the age at which a segment is deleted, by its newest record; -1 is never",
+        "the age at which a segment is deleted; -1 is never. If unset, only while the disk is over half full",
         "log.retention.ms",
         field="retention_ms",
         needs=NO_LEVEL,
@@ -724,6 +724,10 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         }
         level, default = levels.get(self.compression_type, (0, 0))
         return None if level == default else level
+
+    def chosen_retention_ms(self) -> int:
+        """The age at which records go whatever the disk has free; -1 if there is none."""
+        return -1 if self.retention_is_minimum else self.retention_ms
 
     def local_retention_ms_and_bytes(self) -> tuple[int, int]:
         """The milliseconds and the bytes that a tiered log keeps on disk; a negative value is no limit."""

@@ -377,6 +377,9 @@ class MemoryFiles(Files, abc.ABC):
         self._held[fd] = path
         return fd
 
+    def withheld_bytes(self, path: str) -> int:
+        return 0
+
     def boot_id(self) -> str:
         return self.device.boot_id
 

@@ -110,6 +110,11 @@ class Files:
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
 
+    def withheld_bytes(self, path: str) -> int:
+        """The bytes of this file system that are neither used nor free, such as those that it keeps for root."""
+        found = os.statvfs(path)
+        return (found.f_bfree - found.f_bavail) * found.f_frsize
+
     def sync_dir(self, path: str) -> None:
         """Wait until the names in this directory are on the device."""
         loop_guard.warn_if_sync_forbidden()

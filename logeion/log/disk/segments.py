@@ -47,8 +47,9 @@ class Segments:
         self.generation: int = 0
         sealed: Iterable[Segment] = list(found.values())[:-1]
         self.unsynced: list[Segment] = [segment for segment in sealed if self.end_offset_of(segment) > synced]
-        # Files put aside, and when to remove them; None until the next ``purge_deleted_files`` sets the time.
-        self._aside: list[tuple[int | None, str]] = []
+        # When to remove each file put aside, its name, and its records' bytes. ``purge_deleted_files`` sets the time.
+        self._aside: list[tuple[int | None, str, int]] = []
+        self.deleted_bytes: int = 0
         self._half_made: Segment | None = None
 
     @property
@@ -192,30 +193,33 @@ class Segments:
             if at_once:
                 self.store.unlink(segment.name + suffix)
             elif self.store.rename_with_suffix(segment.name + suffix, names.DELETED):
-                self.schedule_file_deletion(segment.name + suffix + names.DELETED)
+                size = segment.size if suffix == names.LOG else 0
+                self.schedule_file_deletion(segment.name + suffix + names.DELETED, size)
         if segment.abort_count is not None:
             # A power cut must not bring records back without the entries that say they were aborted.
             self.store.sync_directory()
             self.store.unlink(segment.name + names.TXN_INDEX)
 
-    def schedule_file_deletion(self, name: str) -> None:
+    def schedule_file_deletion(self, name: str, size: int = 0) -> None:
         """Remove the file ``file.delete.delay.ms`` after the next ``purge_deleted_files``: readers may have it open."""
-        self._aside.append((None, name))
+        self._aside.append((None, name, size))
+        self.deleted_bytes += size
 
     def is_file_purge_due(self, now_ms: int) -> bool:
         """Whether ``purge_deleted_files`` would remove a file, or set its time."""
-        return any(deadline is None or deadline <= now_ms for deadline, _ in self._aside)
+        return any(deadline is None or deadline <= now_ms for deadline, _, _ in self._aside)
 
     def purge_deleted_files(self, now_ms: int, delay_ms: int) -> bool:
         """Remove the files that were put aside long enough ago. Returns whether it has reached ``REMOVALS_MAX``."""
-        waiting: list[tuple[int | None, str]] = []
+        waiting: list[tuple[int | None, str, int]] = []
         left = REMOVALS_MAX
-        for deadline, name in self._aside:
+        for deadline, name, size in self._aside:
             due = now_ms + delay_ms if deadline is None else deadline
             if due <= now_ms and left:
                 self.store.unlink(name)
                 left -= 1
             else:
-                waiting.append((due, name))
+                waiting.append((due, name, size))
         self._aside = waiting
+        self.deleted_bytes = sum(entry[2] for entry in waiting)
         return not left

@@ -1,5 +1,6 @@
 """Removal of the oldest records: by retention time, by retention size and by DeleteRecords.
 
+Where nobody has chosen the time, a segment that is old enough goes only once the node has released it.
 A tiered log also has local retention, which removes uploaded segments and leaves the log start where it is.
 """
 
@@ -44,6 +45,8 @@ class Retention:
     _was_filled: bool
     # Whether a call has reached ``REMOVALS_MAX``: retention should be applied again soon.
     unfinished: bool = False
+    # The offset below which the node needs the space of old records that it would otherwise keep.
+    released_end: int = 0
     # The active segment of a tiered log, and since when it has records.
     _filling: tuple[Segment, int] | None = None
     # Whether a full disk has kept ``sync_interrupted_log_start`` from its work. A trim must then finish it.
@@ -131,7 +134,7 @@ class Retention:
     def is_limited_by_retention_bytes(self, config: LogConfig, now_ms: int) -> bool:
         """Whether ``delete_expired_segments`` would remove more segments for their size than for their age."""
         by_size = self._count_expired_by_size(config.retention_bytes) if config.delete else 0
-        return by_size > 0 and by_size > self._count_expired_by_age(config.retention_ms, now_ms)
+        return by_size > 0 and by_size > self._count_expired_by_time(config, now_ms)
 
     def newest_timestamp_to_expire(self, config: LogConfig, remote_ms: int) -> int:
         """The newest timestamp in the first segment, the active one and the remote tier; -1 without a retention time.
@@ -140,12 +143,29 @@ class Retention:
         ``remote_ms`` comes from the store's manifest, because the log's own figure includes deleted records.
         """
         self._segments.ownership.check_current_thread()
-        if not config.delete or config.retention_ms < 0:
+        if not config.delete or config.retention_ms < 0 or (config.retention_is_minimum and self._tier.is_enabled):
             return -1
         ends = (self._segments.by_base.peekitem(0)[1], self._segments.active)
         if self._segments.start >= self._segments.floor:
             remote_ms = -1
         return max([remote_ms, *(segment.max_timestamp_and_offset()[0] for segment in ends if segment.size)])
+
+    def old_segments(self, config: LogConfig, now_ms: int) -> Iterator[tuple[int, int, int]]:
+        """The first segments that stay only because nobody has chosen a retention. A log at rest stays at rest.
+
+        For each: the newest timestamp up to it, its end offset and its size. A tiered log has none, because its remote
+        records would have to go first.
+        """
+        if not (config.delete and config.retention_is_minimum) or self._tier.is_enabled:
+            return
+        newest_ms = -1
+        for segment in self._removable_segments():
+            if segment.size:
+                newest_ms = max(newest_ms, segment.retention_timestamp_ms())
+                if now_ms - newest_ms <= config.retention_ms:
+                    return
+                if (end := self._segments.end_offset_of(segment)) > self._segments.start:
+                    yield newest_ms, end, segment.size
 
     def target_local_start(self, config: LogConfig, now_ms: int) -> int:
         """Where the local start would be after ``delete_expired_segments``, if the store had all.
@@ -222,8 +242,16 @@ class Retention:
             return len(segments.by_base) if segments.active.size and segments.start >= segments.end else 0
         newest = self._tier.max_remote_timestamp_ms
         remote_is_old = newest is not None and (newest < 0 or now_ms - newest > config.retention_ms)
-        too_old = self._count_expired_by_age(config.retention_ms, now_ms) if remote_is_old else 0
+        too_old = self._count_expired_by_time(config, now_ms) if remote_is_old else 0
         return max(self._count_expired_by_size(config.retention_bytes), too_old)
+
+    def _count_expired_by_time(self, config: LogConfig, now_ms: int) -> int:
+        if not config.retention_is_minimum:
+            return self._count_expired_by_age(config.retention_ms, now_ms)
+        segments = self._segments
+        end = segments.start if self._tier.is_enabled else max(segments.start, self.released_end)
+        released = len(segments.by_base) if end >= segments.end else segments.by_base.bisect_right(end) - 1
+        return min(released, self._count_expired_by_age(config.retention_ms, now_ms)) if released > 0 else 0
 
     def _expire_records_before(self, offset: int) -> None:
         if self._tier.is_enabled:

@@ -65,7 +65,7 @@ class ShellProcess(AsyncProcess):
         except Exception as error:  # as the runtime does
             self._fail(error)
         self.shell.report_state("running")
-        self.serves = True
+        self.serves = self.shell.serves = True
         self.began()
 
     def began(self) -> None:

@@ -26,6 +26,7 @@ class SimResident(Scope):
     """What the worker has of an actor in it."""
 
     has_served = True
+    ending = False
     held = None
 
     def __init__(self, worker: WorkerProcess, spec: ActorSpec) -> None:
@@ -40,7 +41,12 @@ class SimResident(Scope):
         self.loop.scope, self.loop.enter = self, self.enter
         worker.shell.share_metadata(self.process.shell.system)
         self.process.shell.system.pacer.disk = worker.shell.system.pacer.disk
+        self.process.shell.system.disk_space = worker.shell.system.disk_space
         worker.on.processes[spec.actor] = self.process
+
+    @property
+    def shell(self) -> Shell | None:
+        return self.process.shell if self.process.alive else None
 
     def enter(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Call the actor within a step of the worker. A frozen actor is called later, as a paused one is."""
