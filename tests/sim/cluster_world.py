@@ -11,6 +11,7 @@ everything acknowledged readable.
     python -m tests.sim.cluster_world --seeds 1000 --start 52 --step 64           (those in which processes lack CPU)
     python -m tests.sim.cluster_world --seeds 1000 --start 18 --step 32      (those that copy a compacted log anew)
     python -m tests.sim.cluster_world --seeds 1000 --start 10 --step 32        (those in which a port stays closed)
+    python -m tests.sim.cluster_world --seeds 1000 --start 24 --step 32        (disks that fill, and old records)
     python -m tests.sim.cluster_world --seeds 1000 --start 26 --step 32        (planned moves)
 """
 
@@ -43,7 +44,7 @@ from logeion.log.disk import journal
 from logeion.log.log import Log
 from logeion.log.writer import journal_links
 from tests.sim.clients.population import PopulatedWorld
-from tests.sim.faults import compacted, firewalls, hangs, planned_moves, starvation, unclean
+from tests.sim.faults import compacted, filling, firewalls, hangs, planned_moves, starvation, unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
 from tests.sim.world import power_judge
@@ -91,6 +92,8 @@ STARVES = 64
 FIREWALLS = 32
 # In one seed of ``PLANNED``, leaders move as planned, and nothing fails.
 PLANNED = 32
+# In one seed of ``FILLING``, small disks fill with old records.
+FILLING = 32
 # Nodes and voters. The nodes with the highest numbers have no vote.
 SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
@@ -125,6 +128,8 @@ def _cluster_of(seed: int) -> Settings:
         return firewalls.drawn(chance)
     if seed % PLANNED == 26:
         return planned_moves.drawn(chance)
+    if seed % FILLING == 24:
+        return filling.drawn(chance)
     if seed % SEESAW == 5:
         return Settings(
             voters=1,
@@ -261,6 +266,8 @@ class ClusterWorld(PopulatedWorld):
             self.faulty_s, self.pace = firewalls.OVER_S, chance.choice((0.7, 2.0))
         if self.settings.planned_moves:
             self.faulty_s = planned_moves.OVER_S
+        if self.settings.disk_bytes:
+            self.faulty_s, self.pace = filling.OVER_S, chance.choice((0.2, 0.5))
         self.faults: Faults | None = None
 
     def live(self) -> None:
@@ -306,6 +313,8 @@ class ClusterWorld(PopulatedWorld):
                 continue
             if self.settings.planned_moves:
                 self.add_careless(key, pace=0.005, until=until)
+            if self.settings.disk_bytes:
+                self.add_producer(key, pace=0.03, until=until)
             if number:
                 # Further partitions share journals and syncs with the first. Fewer clients are enough for that.
                 self.add_producer(key, pace=self._draw_pace(), until=until)
@@ -334,6 +343,7 @@ class ClusterWorld(PopulatedWorld):
         faults = compacted.Copies if self.settings.compaction else faults
         faults = firewalls.Firewalls if self.settings.firewall else faults
         faults = planned_moves.PlannedMoves if self.settings.planned_moves else faults
+        faults = filling.Filling if self.settings.disk_bytes else faults
         self.faults = faults(self, until, self.pace)
         self.faults.ambushes.tries_reads = self._tries_reads
         self.faults.begin()

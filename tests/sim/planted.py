@@ -32,6 +32,7 @@ from tests.sim import test_scenarios_mirrors as moves
 from tests.sim import test_scenarios_moves as handovers
 from tests.sim import test_scenarios_queues as jobs
 from tests.sim import test_scenarios_raft as raft
+from tests.sim import test_scenarios_retention as old
 from tests.sim import test_scenarios_settings as files
 from tests.sim import test_scenarios_starvation as starved
 from tests.sim import test_scenarios_tiering as tiers
@@ -40,7 +41,7 @@ from tests.sim import test_unclean as unclean
 from tests.sim import test_voters as quorum
 from tests.sim.cluster_world import ClusterWorld, Crashed
 from tests.sim.mirror_world import MirrorWorld
-from tests.sim.plants import cluster, groups, hangs, mirrors, queues, settings, tiering, transactions, voters
+from tests.sim.plants import cluster, groups, hangs, mirrors, queues, retention, settings, tiering, transactions, voters
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
 from tests.sim.world.process import Process
@@ -69,6 +70,7 @@ FIREWALLS = partial(live, first=10, step=cluster_world.FIREWALLS)
 GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
 COMPACTED = partial(live, first=18, step=cluster_world.COMPACTED)
 PLANNED = partial(live, first=26, step=cluster_world.PLANNED)
+FILLING = partial(live, first=24, step=cluster_world.FILLING)
 STARVES = partial(live, first=52, step=cluster_world.STARVES)
 
 
@@ -86,6 +88,12 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     files.test_a_leader_with_a_less_safe_file_syncs_and_acknowledges_nothing_alone: [
         Plant(settings.own_file_says_min_isr, "I8: leader 4"),
         Plant(settings.own_file_says_flush, NOT_DURABLE),
+    ],
+    old.test_the_oldest_records_of_all_logs_go_until_the_disk_is_back_at_half: [
+        Plant(retention.unchosen_retention_is_obeyed, "the disk has room", FILLING),
+    ],
+    old.test_records_of_the_last_seven_days_stay_on_a_disk_that_is_over_half_full: [
+        Plant(retention.young_records_make_room, "younger than its retention", FILLING),
     ],
     isr.test_a_leader_that_is_cut_off_acknowledges_nothing: [
         Plant(cluster.ack_early, "I2: an ack"),

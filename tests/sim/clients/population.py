@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from tests.sim.clients.clients import CarelessProducer, Client, Consumer, Producer, make_batch
 from tests.sim.clients.gateway_clients import GatewayCareless, GatewayProducer, Inspector
 from tests.sim.clients.gateway_readers import GatewayConsumer
@@ -17,6 +19,8 @@ class PopulatedWorld(World):
         self.clients: list[Client] = []
         self.groups = Groups(self) if settings.groups else None
         self.values = 0
+        # How old the next batch's records are.
+        self.age_ms: Callable[[], int] = int
         self._inspectors: list[Inspector] = []
 
     def boot(self) -> None:
@@ -36,7 +40,8 @@ class PopulatedWorld(World):
         key = (
             b"%d" % self.engine.random.choices((0, 1, self.values), (9, 9, 1))[0] if self.settings.compaction else None
         )
-        return make_batch(producer_id, sequence, values, 1_700_000_000_000 + int(self.engine.time * 1000), key)
+        now_ms = 1_700_000_000_000 + int(self.engine.time * 1000)
+        return make_batch(producer_id, sequence, values, now_ms - self.age_ms(), key)
 
     def add_producer(self, key: Key, *, pace: float, until: float) -> Producer:
         make = GatewayProducer if self.settings.gateways else Producer

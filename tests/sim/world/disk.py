@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import random
 from collections.abc import Callable, Sequence
 from functools import cache, partial
@@ -44,6 +45,11 @@ class HostDisk(Device):
         self.hangs_until = 0.0
         # The free bytes that the disk tells of. A disk that is ``full`` fails without notice, as under a quota.
         self.free = 1 << 39
+        # A disk with a size tells instead what the segments of topics and the files of other programs leave free.
+        self.size = self.other_bytes = 0
+        # The world's time, and when the disk last told that it is over half full. One that has failed a write may be.
+        self.time: Callable[[], float] = float
+        self.crowded_at = -math.inf
         # Grows with every change of a name, also of a durable one: whoever has looked need not look again.
         self.changes = 0
         # Paths whose reads, writes or syncs fail: (kind, part of the path).
@@ -58,6 +64,12 @@ class HostDisk(Device):
         self.gone: Callable[[str], None] = lambda path: None
         # Directories that were made, renamed or removed since the last sync of the root, and how to undo that.
         self._undo: list[tuple[str, Callable[[], None]]] = []
+
+    def used_bytes(self) -> int:
+        """Of a disk with a size."""
+        topics = (names for path, names in self.names.items() if "__" not in path)
+        files = (inode for names in topics for name, inode in names.items() if name.endswith((".log", ".log.deleted")))
+        return self.other_bytes + sum(len(inode.data) for inode in files)
 
     def copy_of(self, path: str, chance: random.Random) -> HostDisk:
         """Another disk with this directory as it is, synced or not."""
@@ -189,6 +201,7 @@ class ProcessFiles(MemoryFiles):
 
     def _write(self, inode: Inode, path: str, data: bytes, at: int) -> int:
         if self.device.full and data and at + len(data) > len(inode.data):
+            self.device.crowded_at = math.inf
             raise os_error(errno.ENOSPC, path)
         inode.write(at, data)
         inode.modified_ms = self.device.now_ms()
@@ -272,4 +285,10 @@ class ProcessFiles(MemoryFiles):
         self.device.move(source, target)
 
     def free_and_total_bytes(self, path: str) -> tuple[int, int]:
-        return self.device.free, 1 << 40
+        disk = self.device
+        if not disk.size:
+            return disk.free, 1 << 40
+        used = disk.used_bytes()
+        if 2 * used > disk.size:
+            disk.crowded_at = max(disk.crowded_at, disk.time())
+        return max(disk.size - used, 0), disk.size

@@ -39,6 +39,7 @@ class Host:
         self.number = number
         self.disk = HostDisk(chance, self.now_ms)
         self.disk.is_remote = world.settings.remote_disks
+        self.disk.size, self.disk.time = world.settings.disk_bytes, lambda: world.engine.time
         self.disk.make(DATA)
         self.disk.make(f"{DATA}/run")
         self.disk.gone = self._gone

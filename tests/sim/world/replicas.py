@@ -15,6 +15,7 @@ from logeion.actors.storage.shell import LogShell
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from tests.sim.world.invariants import check_follower, check_leader
+from tests.sim.world.retention_judge import RetentionJudge
 from tests.sim.world.shells import ShellProcess
 from tests.sim.world.system import SimSystem
 
@@ -51,6 +52,8 @@ class LogProcess(ShellProcess):
         """The log is open, and as it was found."""
         self.log = log
         self.world.power_judge.watch_retention(self, log)
+        if isinstance(self.world.judge, RetentionJudge):
+            self.world.judge.watch(self, log)
         # Node starts it only when the controller has taken note of a loss.
         self.world.judge.lost_is_known(self.host, self.key)
 

@@ -6,7 +6,7 @@ import random
 
 from msgspec.structs import replace
 
-from logeion.actors.storage import compaction, journal_syncs, sync_machine
+from logeion.actors.storage import compaction, journal_syncs, sync_machine, upkeep
 from logeion.log import log
 from logeion.log.cleaner.needed_batches import NeededBatches
 from logeion.log.disk import loop_guard
@@ -63,6 +63,8 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
         found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]
     if settings.busy_workers:
         found += [(sync_machine, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_schedule_write", _plan_late_turn)]
+    if settings.disk_bytes:
+        found += [(upkeep, "RETENTION_CHECK_S", 1.0)]
     if settings.compaction:
         found += [(compaction, "CHECK_S", 0.25), (compaction, "SOON_S", 0.25)]
     if settings.compaction == "0.4.0":

@@ -30,6 +30,7 @@ from tests.sim.world.power_judge import PowerJudge
 from tests.sim.world.process import Process
 from tests.sim.world.quorum_judge import QuorumJudge
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.retention_judge import DAY_MS, RetentionJudge
 from tests.sim.world.unclean_judge import UncleanJudge
 from tests.sim.world.virtual_loop import AsyncProcess
 from tests.sim.world.workers import WorkerProcess
@@ -104,6 +105,9 @@ class Settings(msgspec.Struct, kw_only=True):
     starves: bool = False
     # Leaders move as planned and nothing fails, so no batch that was written may be lost or refused.
     planned_moves: bool = False
+    # The size of disks that fill with records; 0: no disk does. The topic's retention there; 0: nobody has chosen one.
+    disk_bytes: int = 0
+    retention_days: int = 0
     disk_hung_ms: int = NodeSection().disk_hung_ms
     # The quorum's voters come and go, and their disks fail.
     moves_voters: bool = False
@@ -128,6 +132,7 @@ class Settings(msgspec.Struct, kw_only=True):
         allowed = {"unclean.leader.election.enable": "true"} if self.unclean == "on" else {}
         return {
             **allowed,
+            **({"retention.ms": str(self.retention_days * DAY_MS)} if self.retention_days else {}),
             **({"cleanup.policy": "compact"} if self.compact else {}),
             **({"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"} if self.compaction else {}),
             "min.insync.replicas": str(self.min_isr),
@@ -152,6 +157,8 @@ class World:
         )
         if settings.compaction:
             self.judge = CompactedJudge(self, TOPIC)
+        if settings.disk_bytes:
+            self.judge = RetentionJudge(self)
         self.gateway_judge = GatewayJudge(self)
         self.power_judge = PowerJudge(self)
         self.moves_judge = MovesJudge()
