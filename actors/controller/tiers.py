@@ -89,7 +89,8 @@ def _check_tiered_topic_configs(configs: Mapping[str, str]) -> None:
         local, total = (int(configs.get(key, TOPIC_CONFIGS[key].default)) for key in (local_key, total_key))
         if local in (SAME_AS_TOTAL, total):
             continue
-        if total >= 0 and not 0 <= local <= total:
+        # An unset limit keeps everything in the store.
+        if total_key in configs and total >= 0 and not 0 <= local <= total:
             raise InvalidConfigError(
                 f"{local_key}={local} keeps more than {total_key}={total}, which counts both tiers: change one of them"
             )

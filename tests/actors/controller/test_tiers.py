@@ -87,8 +87,9 @@ def test_the_slices_of_the_topic_follow_its_tier_id(world):
     ("settings", "reason"),
     [
         ({POLICY: "delete,compact"}, "compacted"),
-        ({"local.retention.ms": "604800001"}, "keeps more"),
-        ({"local.retention.ms": "-1"}, "keeps more"),
+        ({"local.retention.ms": "604800001", "retention.ms": "604800000"}, "keeps more"),
+        ({"local.retention.ms": "-1", "retention.ms": "604800000"}, "keeps more"),
+        ({"local.retention.ms": "604800001"}, ""),
         ({"local.retention.bytes": "1", "retention.bytes": "0"}, "keeps more"),
         ({"local.retention.bytes": "1", NO_COPIES: "true"}, NO_COPIES),
         ({"local.retention.bytes": "1"}, ""),
