@@ -107,7 +107,7 @@ def test_the_node_says_what_retention_has_deleted_and_what_stalls_it(broker: Bro
     with connect(broker.bootstrap) as client, client.producer() as producer:
         for topic, days in (("old", 30), ("large", 0), ("ahead", -365), ("skewed", -0.1), ("kept", -365)):
             configs = {"segment.bytes": str(2**20), "message.timestamp.after.max.ms": str(2**50)}
-            configs |= {"retention.ms": "-1"} if topic == "kept" else {}
+            configs |= {"retention.ms": "-1" if topic == "kept" else "604800000"}
             client.admin.create_topic(topic, partitions=1, configs=configs)
             for _ in range(2):
                 producer.send(topic, bytes(600_000), timestamp_ms=days_ago(days)).result()

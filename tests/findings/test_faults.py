@@ -67,7 +67,7 @@ def test_a_full_disk_is_shown(cluster, run):
 def test_a_warning_of_another_node_is_shown_and_changes_no_exit_code(cluster, run):
     topic = cluster.topic(3, replication_factor=1)
     partition = next(number for number in range(3) if cluster.leader(topic, number) != 1)
-    run(f"topic config {topic} --set message.timestamp.after.max.ms={2**62}")
+    run(f"topic config {topic} --set message.timestamp.after.max.ms={2**62} --set retention.ms=7d")
     with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
         producer.send(topic, b"early", partition=partition, timestamp_ms=int(time.time() + 10**9) * 1000).result(30)
     assert_shown_everywhere(cluster, run, "retention_stalled", "a future timestamp stalls")

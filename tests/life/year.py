@@ -61,7 +61,7 @@ class Shop:
         with logeion.connect(self._bootstrap) as self._client, ThreadPoolExecutor(1) as threads:
             if not self._days:
                 for topic in (ORDERS, NUMBERED, SALES, CLICKS, MAILS):
-                    configs = {} if topic in (CLICKS, MAILS) else {"retention.ms": "-1"}
+                    configs = {} if topic is MAILS else {"retention.ms": "604800000" if topic is CLICKS else "-1"}
                     self._client.admin.create_topic(topic.name, partitions=1, configs=configs)
             self._till, stop = self._client.producer(transactional_id="till"), threading.Event()
             self._processor = threads.submit(

@@ -197,7 +197,8 @@ def test_the_check_stays_under_its_limit_and_a_monitor_sees_a_finding_until_it_i
     (alive,) = re.findall(r"max:([\w.]+)\{\*\} < 1`", PAGE)
     assert [value for name, _, value in scrape(findings)["series"] if name == alive] == [1]
     assert len(MONITORS) == 2 and "kind:retention_stalled" not in find_alerts()
-    client.admin.create_topic("early", partitions=1, configs={"message.timestamp.after.max.ms": str(2**62)})
+    configs = {"message.timestamp.after.max.ms": str(2**62), "retention.ms": "604800000"}
+    client.admin.create_topic("early", partitions=1, configs=configs)
     with client.producer() as producer:
         producer.send("early", b"from the year 2100", timestamp_ms=4_102_444_800_000).result()
     until(lambda: "kind:retention_stalled" in find_alerts(), PATIENCE_S, "the alert", pause_s=0.5)

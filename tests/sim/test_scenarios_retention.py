@@ -135,3 +135,14 @@ def test_a_follower_with_a_fuller_disk_deletes_alone_until_it_leads() -> None:
     host.start()
     stage.calm()
     stage.wait(lambda: all(starts(stage, node) == [5] for node in stage.hosts), "the replicas begin at other offsets")
+
+
+def test_a_future_timestamp_is_reported_only_when_it_keeps_old_records_on_a_crowded_disk() -> None:
+    stage = small_disks(**ALONE)
+    send(stage, 0, 0)
+    stage.hosts[1].wall_shift -= 30 * DAY_MS
+    pause_with_checks(stage)
+    assert not stage.leader().shell.serving.upkeep.stall
+    stage.hosts[1].disk.other_bytes = 60_000
+    pause_with_checks(stage)
+    assert "a future timestamp stalls" in stage.leader().shell.serving.upkeep.stall

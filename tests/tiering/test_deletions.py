@@ -73,7 +73,8 @@ def test_health_names_a_future_timestamp_in_the_store_until_a_trim_deletes_it(no
         return "".join(wire.ask(DESCRIBE_TIERS, 0, DescribeTiersRequest()).warnings)
 
     with logeion.connect(node.bootstrap) as client, client.producer() as producer, WireClient(node.bootstrap) as wire:
-        client.admin.create_topic("t", partitions=1, configs=TIERED | {"message.timestamp.after.max.ms": str(2**50)})
+        configs = TIERED | {"message.timestamp.after.max.ms": str(2**50), "retention.ms": "604800000"}
+        client.admin.create_topic("t", partitions=1, configs=configs)
         for days in (0, -365, 0, 0):
             producer.send("t", VALUE, timestamp_ms=days_ago(days)).result()
         until(lambda: wire.find("t", 0, -4).offset == 3, WAIT_S)

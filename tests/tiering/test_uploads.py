@@ -21,6 +21,7 @@ from logeion.actors.tiering.removals import Removals, delete_tier_objects
 from logeion.log.disk import gaps
 from logeion.log.formats import names as log_names
 from logeion.log.transactions.producers import ProducerStates
+from logeion.log.config import LogConfig
 from logeion.tiering import chunks, manifest, names, objects, remote_log, stores
 from logeion.tiering.manifest import Manifest
 from logeion.tiering.stores import StoreError
@@ -371,6 +372,19 @@ def test_retention_by_time_stops_at_a_young_segment_inside_a_page(rig: Rig, lead
     assert (rig.records(), rig.unnamed_chunks()) == (part(written, 20), set())
     rig.run()
     assert (list(rig.bucket.objects), rig.manifest.remote_end_offset) == ([MANIFEST], 48)
+
+
+def test_a_topic_without_a_retention_keeps_its_history_in_the_store(rig: Rig, leader: Host) -> None:
+    leader.log.update_config(LogConfig.from_topic({}))
+    written = leader.write(2, timestamp=NOW - 30 * 86_400_000) | leader.write(1)
+    assert (leader.free_disk(), list(leader.log.retention.old_segments(leader.log.config, NOW))) == (0, [])
+    leader.wanted_end = 8
+    rig.run()
+    rig.run()
+    assert (rig.records(), leader.free_disk(), leader.log.start_offset) == (written, 8, 0)
+    rig.configure("retention.ms", 604_800_000)
+    rig.run()
+    assert rig.records() == part(written, 8)
 
 
 def test_the_log_start_moves_without_the_store_and_the_objects_follow_later(rig: Rig, leader: Host) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 from pathlib import Path
@@ -188,3 +189,16 @@ def test_the_reserve_file_has_blocks_for_all_journals_also_in_a_sparse_copy(
     for _ in range(2):
         reserve.refill_reserve(str(tmp_path), config)
     assert 0 < workers * reserve.journal_budget_bytes(config, 1 << 40) <= file.stat().st_blocks * 512 - reserve.BASE
+
+
+def test_blocks_that_the_file_system_withholds_are_not_used() -> None:
+    class Withholding(Told):
+        free, disk_bytes = 76 * MIB, 252 * MIB
+
+        def withheld_bytes(self, path: str) -> int:
+            return 160 * MIB
+
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        system = System(loop)
+        system.files = Withholding()
+        assert Room(system, "logs-0").measure_used_and_free_bytes() == (16 * MIB, 76 * MIB)
