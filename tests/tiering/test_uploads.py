@@ -18,10 +18,10 @@ from logeion.actors.metadata.image import BrokerRegistered
 from logeion.actors.metadata.tiers import TierEnded
 from logeion.actors.tiering import machine, sweeps
 from logeion.actors.tiering.removals import Removals, delete_tier_objects
+from logeion.log.config import LogConfig
 from logeion.log.disk import gaps
 from logeion.log.formats import names as log_names
 from logeion.log.transactions.producers import ProducerStates
-from logeion.log.config import LogConfig
 from logeion.tiering import chunks, manifest, names, objects, remote_log, stores
 from logeion.tiering.manifest import Manifest
 from logeion.tiering.stores import StoreError
