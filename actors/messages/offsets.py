@@ -7,7 +7,7 @@ import msgspec
 from logeion.admin_api.refusals import Refusal
 from logeion.admin_api.shapes import ProducerList
 from logeion.findings.finding import Finding
-from logeion.progress.facts import Bounds, Fetch, Member
+from logeion.progress.facts import Bounds, Fetch, Member, Schedule
 from logeion.progress.verdict import History
 
 from .base import Message
@@ -180,11 +180,14 @@ class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     retention_ms: int = -1
     capacity: int = -1
     compacted: bool = False
+    schedule: Schedule | None = None
 
     @property
     def bounds(self) -> Bounds:
         """The figures that decide a lag and the time left."""
-        return Bounds(self.start, self.end, self.trailing, self.retention_ms, self.capacity, self.compacted)
+        return Bounds(
+            self.start, self.end, self.trailing, self.retention_ms, self.capacity, self.compacted, self.schedule
+        )
 
     def has_open_transaction_at(self, offset: int) -> bool:
         """Whether the next record from this offset on belongs to an open transaction."""

@@ -18,6 +18,12 @@ class ListOldSegments(Message, frozen=True, kw_only=True):
     """Node to a worker: measure the disk, and list the oldest segments that stay only while it has room."""
 
 
+class PreviewOldSegments(Message, frozen=True, kw_only=True):
+    """The same for a forecast: list the oldest segments up to these bytes, whatever the disk has. It frees nothing."""
+
+    wanted_bytes: int
+
+
 class OldSegment(msgspec.Struct, frozen=True, array_like=True):
     """A segment of this actor's log, which ends before the offset ``end``."""
 
@@ -56,4 +62,4 @@ class DeleteOldSegments(Message, frozen=True, kw_only=True):
     until_ms: int | None = None
 
 
-AnyOldRecordsMessage = MakeRoom | ListOldSegments | OldSegmentsListed | DeleteOldSegments
+AnyOldRecordsMessage = MakeRoom | ListOldSegments | PreviewOldSegments | OldSegmentsListed | DeleteOldSegments

@@ -146,6 +146,7 @@ class NodeShell(Shell):
         certificates = CertificateWatch(self.system, self.config, spec.node)
         self._findings = LocalFindings(self.monitor, self.config, certificates, self._blocking_limits, self._cpu)
         self.monitor.offsets.find_locally = self._findings.gather_findings
+        self.monitor.offsets.add_schedule = self._findings.add_schedule
         self.repairs: Repairs = Repairs(self, self.monitor, self._post_event)
         self._inspector = Inspector(self, self.machine, self._lanes)
         self._injector = Injector(self, self.machine, self._inspector, self.repairs)
@@ -189,7 +190,7 @@ class NodeShell(Shell):
         """Sample the figures of the console's charts, also while no console is open, and the use of CPU and disk."""
         self.spawn(keep_history(self.monitor))
         self.spawn(self._cpu.watch(self.loop))
-        self.spawn(self._findings.watch_disk())
+        self.spawn(self._findings.watch_disk(self._room_maker))
 
     def _list_serving_pids(self) -> list[int]:
         peers = (lane.peer for lane in self._lanes.values() if self._ready)

@@ -61,6 +61,8 @@ class OldestFirst:
     def __init__(self) -> None:
         self._deletions: deque[_Deletion] = deque()
         self._incomplete_since: float | None = None
+        # The bytes of all deletions that were ordered.
+        self.freed_bytes: int = 0
 
     def plan(
         self, answers: Collection[OldSegmentsListed], now: float, *, has_all: bool, stuck: Collection[str] = ()
@@ -91,6 +93,7 @@ class OldestFirst:
             taken = [segment for segment in taken if segment.is_overdue]
         if taken:
             self._deletions.append(_Deletion(now, sum(segment.size for segment in taken), other))
+            self.freed_bytes += self._deletions[-1].size
         return Plan({segment.actor: segment.end for segment in taken}, taken[-1].newest_ms if leaves_some else None)
 
     def _waits_for_logs(self, is_complete: bool, now: float) -> bool:

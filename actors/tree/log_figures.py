@@ -62,9 +62,7 @@ def describe_logs(
         trailing = end - shell.serving.last_record_finder.offset if leads else 0
         ends = LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
         if leads:
-            ends = _add_retention(
-                ends, log, shell.serving.upkeep.effective_retention_ms(), may_walk=not resident.loop.suspended
-            )
+            ends = _add_retention(ends, log, may_walk=not resident.loop.suspended)
         if held_back:
             markers = end - held_back - shell.serving.last_record_finder.read_committed_search.offset
             ends = replace(ends, open_producer=log.producer_states.oldest_open_txn_producer_id, stable_trailing=markers)
@@ -72,12 +70,14 @@ def describe_logs(
     return LogsDescribed(logs=logs, closed=closed, usage=process_usage() if asked.own else None)
 
 
-def _add_retention(ends: LogEnds, log: Log, retention_ms: int, *, may_walk: bool) -> LogEnds:
-    """The capacity follows from the average size of the local records."""
+def _add_retention(ends: LogEnds, log: Log, *, may_walk: bool) -> LogEnds:
+    """The capacity follows from the average size of the local records. Node fills in the schedule."""
     config, capacity = log.config, -1
     if config.delete and config.retention_bytes >= 0 and ends.size and may_walk:
         capacity = min(config.retention_bytes * (log.end_offset - log.segments.peekitem(0)[0]) // ends.size, 2**62)
-    return replace(ends, retention_ms=retention_ms, capacity=capacity, compacted=config.compact)
+    retention_ms = config.retention_ms if config.delete and not (config.retention_is_minimum and log.tier_id) else -1
+    schedule = () if config.retention_is_minimum and retention_ms >= 0 else None
+    return replace(ends, retention_ms=retention_ms, capacity=capacity, compacted=config.compact, schedule=schedule)
 
 
 def _serving_leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, PartitionShell]]:

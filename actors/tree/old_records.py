@@ -80,6 +80,23 @@ class OldRecords:
         if is_low := room.measure_free_space().is_low_on_space or has_hidden_limit:
             await self._visit(self._residents, lambda _, upkeep, done: upkeep.free_space(done))
         wanted = sys.maxsize if is_low else bytes_over_half(*room.measure_used_and_free_bytes())
+        listed = await self.preview_segments(wanted)
+        shells = [self._open_shell(actor) for actor in self._log_actors(self._residents)]
+        served = [shell.serving for shell in shells if shell is not None and shell.serving is not None]
+        used, free = room.measure_used_and_free_bytes()
+        self._was_low = room.is_low_on_space or has_hidden_limit
+        return replace(
+            listed,
+            used_bytes=used,
+            free_bytes=free,
+            is_low=room.is_low_on_space,
+            has_hidden_limit=has_hidden_limit,
+            live_bytes=sum(serving.log.size for serving in served),
+            deleted_bytes=sum(serving.log.segment_files.deleted_bytes for serving in served),
+        )
+
+    async def preview_segments(self, wanted: int) -> m.OldSegmentsListed:
+        """The oldest segments of each log up to these bytes, without the disk's figures."""
         segments: list[m.OldSegment] = []
         busy: list[str] = []
 
@@ -93,20 +110,7 @@ class OldRecords:
         if len(segments) > LISTED_MAX:
             *segments, last = take_oldest(segments, sys.maxsize)[:LISTED_MAX]
             segments.append(replace(last, has_more=True))
-        shells = [self._open_shell(actor) for actor in self._log_actors(self._residents)]
-        served = [shell.serving for shell in shells if shell is not None and shell.serving is not None]
-        used, free = room.measure_used_and_free_bytes()
-        self._was_low = room.is_low_on_space or has_hidden_limit
-        return m.OldSegmentsListed(
-            segments=segments,
-            is_complete=is_complete and not busy,
-            used_bytes=used,
-            free_bytes=free,
-            is_low=room.is_low_on_space,
-            has_hidden_limit=has_hidden_limit,
-            live_bytes=sum(serving.log.size for serving in served),
-            deleted_bytes=sum(serving.log.segment_files.deleted_bytes for serving in served),
-        )
+        return m.OldSegmentsListed(segments=segments, is_complete=is_complete and not busy)
 
     async def delete_segments(self, order: m.DeleteOldSegments) -> None:
         """Do what Node has decided. The order also names the logs of other workers."""

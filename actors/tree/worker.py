@@ -116,6 +116,10 @@ class WorkerShell(Shell):
     async def _list_old_segments(self, lane: Lane, request: int, message: m.ListOldSegments) -> m.Message:
         return await self._old_records.list_segments()
 
+    @handles(m.PreviewOldSegments)
+    async def _preview_old_segments(self, lane: Lane, request: int, message: m.PreviewOldSegments) -> m.Message:
+        return await self._old_records.preview_segments(message.wanted_bytes)
+
     @handles(m.DeleteOldSegments)
     async def _delete_old_segments(self, lane: Lane, request: int, message: m.DeleteOldSegments) -> m.Message:
         await self._old_records.delete_segments(message)

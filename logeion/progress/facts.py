@@ -10,6 +10,8 @@ COMMAND_CLIENT = "logeion-cli"
 
 # A topic and the number of a partition.
 Key = tuple[str, int]
+# Rising offsets, each with the milliseconds until a disk that fills up will lose the records before it.
+Schedule = tuple[tuple[int, int], ...]
 
 
 class Member(msgspec.Struct, frozen=True, gc=False):
@@ -35,6 +37,12 @@ class Bounds(msgspec.Struct, frozen=True, gc=False):
     retention_ms: int = -1
     capacity: int = -1
     compacted: bool = False
+    # None if somebody has chosen ``retention_ms``. Else that time is a minimum, and older records go only by this.
+    schedule: Schedule | None = None
+
+    def scheduled_ms(self, offset: int) -> int | None:
+        """The time until the disk needs this record's space; None if that is not in sight."""
+        return next((left_ms for end, left_ms in self.schedule or () if offset < end), None)
 
     def lag(self, committed: int | None) -> int:
         """The existing records from this offset on; all records if nothing is committed."""

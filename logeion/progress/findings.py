@@ -75,9 +75,12 @@ def _find_risk(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterator[Finding
         age = f", which are {format_age(first.lag_ms)} old" if first.lag_ms else ""
         limit = "retention.ms" if first.limit == "time" else "retention.bytes"
         cause = _RISK_CAUSES.get(first.progress) or _RISK_CAUSES.get(first.trend or "", "It reads too slowly")
+        cure = f"Raise {limit} to gain time."
+        if first.by_disk:
+            limit, cure = "To keep its disk half free, a node", "Make room on the disk, or set retention.ms=-1."
         detail = (
             f"{limit} will delete the oldest of {_format_partitions(rows)}{age}. {cause}. {reader.format_lag(rows)} "
-            f"Raise {limit} to gain time.{_advise_deletion(reader, verdicts, first)}"
+            f"{cure}{_advise_deletion(reader, verdicts, first)}"
         )
         further = build_command_args("topic config", first.topic)
         finding = reader.report("at_risk", "error", title, detail, _sum_lags(rows), further)

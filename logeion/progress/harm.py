@@ -108,8 +108,9 @@ class Deletion(NamedTuple):
 def find_deletions(log: Bounds, position: int, age_ms: int | None, arrivals_per_s: float) -> list[Deletion]:
     """What each limit of the log means for the record at ``position``."""
     found = []
-    if log.retention_ms >= 0 and age_ms is not None:
-        left_ms = max(0, log.retention_ms - age_ms)
+    earliest_ms = 0 if log.schedule is None else log.scheduled_ms(position)
+    if log.retention_ms >= 0 and age_ms is not None and earliest_ms is not None:
+        left_ms = max(earliest_ms, log.retention_ms - age_ms)
         found.append(Deletion(left_ms, "time", left_ms <= min(NEAR * log.retention_ms, NEAR_MAX_MS)))
     unread = log.end - position
     rate = max(arrivals_per_s, 1000 * unread / age_ms if age_ms else 0.0)
@@ -124,6 +125,9 @@ def outruns_retention_time(log: Bounds, position: int, left_ms: int, pace: float
 
     ``pace`` is in records a second. The lag cannot tell that: it shrinks while a reader works through one old burst.
     """
+    # A disk takes whole segments, at its own pace. The reader must be through each in time.
+    if segments := [(end, due_ms) for end, due_ms in log.schedule or () if position < end <= log.end]:
+        return all(position + pace * due_ms / 1000 >= end for end, due_ms in segments)
     ahead_ms = max(left_ms, AHEAD_MIN_MS)
     ahead = position + max(1, int(pace * ahead_ms / 1000))
     if ahead >= log.end - log.trailing:

@@ -154,7 +154,16 @@ class ReaderWatch:
         return self.past.is_regular or any(run.is_here or run.pause_s or run.present_s >= NEW_RUN_S for run in runs)
 
     def is_retired(self, key: Key, now: float) -> bool:
-        """Whether the reader has left this partition so long ago that its findings have ended."""
+        """Whether the reader has left this partition so long ago that its findings have ended.
+
+        A disk may have had room for all that time. Its first deletion of unread records still gets a warning.
+        """
+        log, unread = self.partitions[key].log, self.partitions[key].unread
+        if log is not None and 0 < unread <= log.end - log.start and log.scheduled_ms(log.end - unread) is not None:
+            return False
+        return self._is_long_gone(key, now)
+
+    def _is_long_gone(self, key: Key, now: float) -> bool:
         partition, presence = self.partitions[key], self.topics.get(key[0])
         if partition.log is None or presence is None:
             return False
@@ -171,6 +180,7 @@ class ReaderWatch:
         assigned_s, absent_s = (
             (0.0, 0.0) if is_finished else (partition.assigned_s + unsampled_s, presence.absent_s(now))
         )
+        absent_s = 0.0 if self._is_long_gone(key, now) else absent_s
         history = History(
             activity=partition.state,
             standstill_ms=_to_ms(now - (partition.standstill_at or 0)) if stands else 0,

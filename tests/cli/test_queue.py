@@ -59,7 +59,7 @@ def test_a_queue_is_listed_described_reset_and_deleted(bootstrap: str, client: C
         assert (listed["state"], listed["workers"], listed["lag"]) == ("Stable", 1, 2)
         assert (listed["waiting"], listed["locked"]) == ((1, 1) if ON_LOGEION else (None, None))
         if ON_LOGEION:
-            assert listed["activity"] == "reading" and 0 < listed["time_left_ms"] <= 7 * 86_400_000
+            assert listed["activity"] == "reading" and listed["by_disk"] == (listed["time_left_ms"] is not None)
             assert as_json(bootstrap, "queue", "describe", name)["partitions"][0]["lag_ms"] > 0
         shown = logeion(bootstrap, "queue", "describe", name).stdout.splitlines()
         assert "1 worker," in shown[0] and shown[2].split()[:2] == [name, "0"] and "127.0.0.1" in shown[4]

@@ -350,7 +350,10 @@ def stage_incidents(folder: Path, plan: Mapping[type[Incident], Names]) -> Itera
         admin = AdminClient(incidents[0].settings)
         topics = [
             NewTopic(
-                incident.topic, incident.partitions, replica_assignment=[[*incident.replicas]] * incident.partitions
+                incident.topic,
+                incident.partitions,
+                replica_assignment=[[*incident.replicas]] * incident.partitions,
+                config={"retention.ms": "604800000"} if isinstance(incident, SlowConsumer) else {},
             )
             for incident in incidents
         ]

@@ -139,7 +139,7 @@ def list_findings(http):
 def users(tmp_path_factory):
     with with_users(tmp_path_factory.mktemp("incidents"), 3, {"controller.session_ms": "20000"}) as users:
         for name, partitions in TOPICS.items():
-            users.nodes.topic(partitions, name=name)
+            users.nodes.topic(partitions, name=name, configs={"retention.ms": "604800000"})
         with users.root.producer() as producer:
             for _ in range(50):
                 producer.send("mails", b"hello")

@@ -28,6 +28,8 @@ from .readers.reader import FOREVER, HOUR, MINUTE, Reader
 NOTICE_S = 2 * MINUTE
 # A trend needs this time to follow a new pace.
 TREND_S = 25 * MINUTE
+# A disk's forecast may waver until this time before the loss, because a restart ends its longest trend.
+DISK_SURE_S = 18 * HOUR
 # What a reader may show that has truly not committed for an unusual time.
 STANDSTILL = {"stuck", "no_progress", "at_risk", "LogeionGroupStuck"}
 
@@ -61,7 +63,8 @@ def _list_early_ends(reader: Reader) -> Iterator[str]:
         yield f"no alert fires any more at {end:.0f} s, while the danger lasts"
     was_warned = False
     for look in looks:
-        was_warned |= any(name.endswith("AtRisk") for name in look.alerts)
+        if not reader.disk or look.at > end - DISK_SURE_S:
+            was_warned |= any(name.endswith("AtRisk") for name in look.alerts)
         if (was_warned or look is looks[-1]) and "at_risk" not in look.kinds and not look.is_settling:
             yield f"the warning has ended at {look.at:.0f} s, but the danger lasts until {end:.0f} s"
     for look in reader.looks if reader.retired_at < FOREVER else ():

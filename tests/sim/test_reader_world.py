@@ -48,6 +48,14 @@ def test_it_finds_a_lag_that_counts_transaction_markers(monkeypatch):
     [
         (harm, "AHEAD_MIN_MS", 3_600_000, lives.an_old_burst_that_cannot_be_finished, "the warning has ended"),
         (habits.LongWaits, "add", lambda *_: None, lives.a_sink_with_a_quiet_partition, "false alarm"),
+        (facts.Bounds, "scheduled_ms", lambda *_: 0, lives.a_service_that_ends_while_the_disk_has_room, "lasts at"),
+        (
+            facts.Bounds,
+            "scheduled_ms",
+            lambda *_: None,
+            lives.a_service_that_stays_away_until_the_disk_needs_its_records,
+            "the danger lasts",
+        ),
         (habits, "RETIRED_S", 10**9, lives.a_forgotten_reader, "should have ended"),
         (
             habits.Presence,

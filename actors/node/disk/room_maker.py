@@ -33,6 +33,18 @@ class RoomMaker:
                 self._passes += 1
                 await self._delete_until_half()
 
+    @property
+    def freed_bytes(self) -> int:
+        """The bytes of old records that have gone since this Node's start."""
+        return self._decisions.freed_bytes
+
+    async def preview(self, wanted_bytes: int) -> tuple[list[m.OldSegment], bool]:
+        """The segments that would go first, and whether all logs have answered."""
+        replies = await self._ask_workers(m.PreviewOldSegments(wanted_bytes=wanted_bytes))
+        answers = [reply for reply in replies if isinstance(reply, m.OldSegmentsListed)]
+        is_complete = self._is_ready() and sum(answer.is_complete for answer in answers) == len(replies)
+        return [segment for answer in answers for segment in answer.segments], is_complete
+
     async def _delete_until_half(self) -> None:
         ordered: dict[str, int] = {}
         while True:

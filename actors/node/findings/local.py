@@ -6,6 +6,8 @@ import asyncio
 import contextlib
 from collections import Counter
 
+from msgspec.structs import replace
+
 from logeion.findings.finding import Finding, Level
 from logeion.findings.kinds import DISK_FREE_SHARE, SLOW_SYNC_MS
 from logeion.progress.verdict import format_age
@@ -14,12 +16,13 @@ from ... import messages as m
 from ...runtime.files.reserve import headroom_bytes
 from ...settings.config import Config
 from ...settings.container import list_security_warnings
+from ..disk.room_maker import RoomMaker
 from ..monitor.blocking_limits import BlockingLimits
 from ..monitor.certificate_watch import CertificateWatch
 from ..monitor.cpu_watch import CpuWatch
 from ..monitor.service import Monitor
 from .cluster_rules import report_full_disk
-from .disk_trend import SAMPLE_S, DiskSample, DiskTrend
+from .disk_trend import SAMPLE_S, DeletionForecast, DiskSample, DiskTrend
 
 # A disk that is full sooner needs a person now.
 URGENT_S = 4 * 3_600
@@ -34,16 +37,29 @@ class LocalFindings:
         self._monitor, self._config, self._node = monitor, config, monitor.peers.node
         self._certificates, self._limits, self._cpu = certificates, limits, cpu
         self.disk: DiskTrend = DiskTrend()
+        self._forecast = DeletionForecast(self.disk)
 
-    async def watch_disk(self) -> None:
+    async def watch_disk(self, room_maker: RoomMaker) -> None:
         """Take samples until the node stops."""
-        system = self._monitor.peers.system
+        system, directory = self._monitor.peers.system, str(self._monitor.data_dir)
         while True:
             with contextlib.suppress(OSError):
-                free, size = await asyncio.to_thread(system.files.free_and_total_bytes, str(self._monitor.data_dir))
+                free, size = await asyncio.to_thread(system.files.free_and_total_bytes, directory)
+                freed = room_maker.freed_bytes
+                withheld = await asyncio.to_thread(system.files.withheld_bytes, directory)
                 room = free - headroom_bytes(self._config.storage.reserve_bytes, size)
-                self.disk.samples.append(DiskSample(system.loop.time(), free, room, size))
+                self.disk.add(DiskSample(system.loop.time(), free, room, size, withheld, freed))
+                if wanted := self._forecast.update():
+                    segments, is_complete = await room_maker.preview(wanted)
+                    self._forecast.on_segments_listed(segments, wanted, is_complete=is_complete)
             await asyncio.sleep(SAMPLE_S)
+
+    def add_schedule(self, log: m.LogEnds) -> m.LogEnds:
+        """A log's figures with the forecast, if its records stay only while this disk has room."""
+        topic = None if log.schedule is None else self._monitor.node_state.image.topic_by_id(log.topic_id)
+        if topic is None or not (schedule := self._forecast.schedule_of(f"{topic.name}-{log.partition}")):
+            return log
+        return replace(log, schedule=schedule)
 
     async def gather_warnings(self) -> m.LogsDescribed:
         """The findings whose details are the warnings of ``cluster health``, and whether the disk is full."""

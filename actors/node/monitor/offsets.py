@@ -54,6 +54,7 @@ class OffsetsGathering(Component):
         self._disk_full = False
         self.details: LagDetails = LagDetails(peers, self._query_node)
         self.memory: ReaderMemory = ReaderMemory()
+        self.add_schedule: Callable[[m.LogEnds], m.LogEnds] = lambda log: log
         self.find_locally: Callable[[], Awaitable[list[Finding]]] | None = None
 
     async def gather_cluster_offsets(self) -> Offsets:
@@ -232,7 +233,7 @@ class OffsetsGathering(Component):
         closed = [actor for answer in workers for actor in answer.closed][:OPENED_MAX]
         opened = await asyncio.gather(*map(self._open_and_describe_log, closed))
         return m.LogsDescribed(
-            logs=[*(log for answer in workers for log in answer.logs), *filter(None, opened)],
+            logs=[*(self.add_schedule(log) for answer in workers for log in answer.logs), *filter(None, opened)],
             timestamps=[entry for answer in workers for entry in answer.timestamps],
         )
 

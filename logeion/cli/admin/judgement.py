@@ -51,7 +51,8 @@ def format_time_left(judged: Judged) -> str:
     fields = select_fields(judged)
     if fields["time_left_ms"] is None or (fields["activity"] == "reading" and not fields["trend"]):
         return ""
-    return f", {format_age(fields['time_left_ms'])} left by retention.{'bytes' if fields['limit'] == 'size' else 'ms'}"
+    limit = "disk space" if fields["by_disk"] else "retention.bytes" if fields["limit"] == "size" else "retention.ms"
+    return f", {format_age(fields['time_left_ms'])} left by {limit}"
 
 
 def print_findings(findings: Sequence[Finding], muted: int = 0, head: str = "NEEDS ATTENTION") -> None:

@@ -27,12 +27,12 @@ function catchUp({ activity, trend, catch_up_ms }) {
   return trend ? ["no", "", "It reads as much as arrives."] : ["–", "", "It has no lasting backlog."];
 }
 
-function timeLeft({ at_risk, time_left_ms, limit }, thing) {
+function timeLeft({ at_risk, time_left_ms, limit, by_disk }, thing) {
   if (time_left_ms === null) return ["–"];
   const setting = limit === "size" ? "retention.bytes" : "retention.ms";
   const left = time_left_ms ? duration(time_left_ms) : "none";
-  if (at_risk) return [left, "bad", `Then it loses ${thing}s. Raise ${setting}.`];
-  return [left, "", `Until ${setting} deletes its next ${thing}.`];
+  if (at_risk) return [left, "bad", `Then it loses ${thing}s. ${by_disk ? "Make room on the disk" : `Raise ${setting}`}.`];
+  return [left, "", `Until ${by_disk ? "a half full disk" : setting} deletes its next ${thing}.`];
 }
 
 /** The tiles that say how far a reader is behind, and what will come of that. */

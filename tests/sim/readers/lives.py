@@ -384,3 +384,44 @@ def jobs_that_die(reader: Reader) -> None:
     serve_until_failure(reader)
     reader.dead_share = reader.random.choice([0.5, 1])
     reader.run(HOUR)
+
+
+# A topic without a chosen retention, with the records of a month
+
+
+@healthy()
+def a_replay_of_old_records_that_outruns_the_disk(reader: Reader) -> None:
+    reader.speed, reader.deploy_s = reader.rate * reader.random.uniform(500, 2000), FOREVER
+    reader.begin(ran_s=DAY, pause_s=30, behind_s=30 * DAY)
+    reader.leave_retention_to_disk(reader.random.choice([2 * HOUR, DAY, 100 * DAY]))
+    reader.run(2 * HOUR, until_caught_up=True)
+
+
+@failing(GROUP, QUEUE)
+def a_service_that_ends_while_the_disk_has_room(reader: Reader) -> None:
+    """It is absent, but never at risk: the disk has room, or loses only what the reader has read."""
+    reader.begin(ran_s=40 * DAY, pause_s=30)
+    reader.leave_retention_to_disk(reader.random.choice([HOUR, 100 * DAY]))
+    reader.stop()
+    reader.safe_at = 0
+    reader.run(9 * DAY)
+
+
+@failing()
+def a_service_that_stays_away_until_the_disk_needs_its_records(reader: Reader) -> None:
+    """By then it may count as forgotten."""
+    reader.begin(ran_s=reader.random.choice([DAY, 100 * DAY]), pause_s=30, behind_s=reader.random.uniform(1, 25) * DAY)
+    reader.leave_retention_to_disk(reader.random.uniform(1, 10) * DAY)
+    reader.stop()
+    reader.restart_s = reader.random.choice([FOREVER, 3 * DAY])
+    reader.run(45 * DAY)
+
+
+@failing()
+def a_flood_that_takes_the_records_of_a_slow_consumer(reader: Reader) -> None:
+    reader.speed = reader.rate = max(reader.rate, 1)
+    reader.begin(ran_s=DAY, pause_s=30, behind_s=reader.random.uniform(10, 20) * DAY)
+    reader.leave_retention_to_disk(20 * DAY)
+    reader.run(10 * MINUTE)
+    reader.rate *= reader.random.uniform(400, 1000)
+    reader.run(3 * HOUR)

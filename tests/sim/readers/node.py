@@ -141,6 +141,7 @@ class Node:
             held_back=0 if log.open_at is None else end - log.open_at,
             trailing=min(log.markers, end - log.start),
             retention_ms=-1 if math.isinf(reader.retention_s) else round(reader.retention_s * 1000),
+            schedule=reader.disk and reader.disk.schedule_of(number),
             capacity=-1 if math.isinf(reader.capacity) else round(reader.capacity),
         )
 

@@ -12,6 +12,7 @@ from logeion.findings.finding import Finding
 from logeion.progress.facts import Gap, Member
 from logeion.progress.verdict import Verdict
 
+from .disk import MINIMUM_S, Disk
 from .logs import Log
 from .node import Node, to_wall_ms
 from .rules import Alerts
@@ -23,6 +24,8 @@ GROUP, QUEUE, STANDALONE = "group", "queue", "self-assigning"
 SESSION_S, RETENTION_CHECK_S = 45.0, 300.0
 # A new coordinator needs up to this time for a trend, if the reader commits each minute.
 SETTLING_S = 8 * MINUTE
+# A restarted node needs this time for the trend that looks a day ahead on its disk.
+DISK_SETTLING_S = 62 * MINUTE
 
 
 class Look(NamedTuple):
@@ -50,6 +53,7 @@ class Reader:
         self.speed = self.rate * draw.uniform(2, 20)
         self.commit_s = 0.1 if self.is_queue else draw.choice([0.1, 1, 5, 5, 5, 30, 60])
         self.retention_s = self.capacity = FOREVER
+        self.disk: Disk | None = None
         self.partitions = draw.choice([1, 1, 2])
         # Whether it works through one partition's backlog before the next.
         self.takes_turns = False
@@ -91,6 +95,13 @@ class Reader:
             self.capacity = self.rate * seconds
         else:
             self.retention_s = seconds
+
+    def leave_retention_to_disk(self, half_full_in_s: float) -> None:
+        """After ``begin``: nobody has chosen a retention. At the present rate, the disk is half full in this time."""
+        half = sum(log.end for log in self.logs) + round(self.rate * self.partitions * half_full_in_s)
+        segment_s = self.random.choice([6 * HOUR, DAY, 7 * DAY])
+        self.retention_s, self.disk = MINIMUM_S, Disk(self.logs, half, round(self.rate * segment_s))
+        self.disk.pass_time(self.now)
 
     @property
     def kept_s(self) -> float:
@@ -160,6 +171,8 @@ class Reader:
         was_running, self.is_running = self.is_running, False
         self._pass(self.random.choice([3, 20, 90]))
         self.alerts.evaluate([], 0, self.now)
+        if self.disk:
+            self.disk.restart(self.now)
         self.is_running, self._node, self._restarted_at = was_running, Node(self), self.now
         self.started_at, self.first_fetches = self.now, [int(log.position) for log in self.logs]
         self._changed_at = self.now
@@ -200,7 +213,9 @@ class Reader:
             self._work_until(max(self.now, min(last_at, end)))
             self._commit()
         self._work_until(end)
-        if self.now >= self._check_at:
+        if self.disk:
+            self.disk.pass_time(self.now)
+        if self.disk or self.now >= self._check_at:
             self._check_at = self.now + RETENTION_CHECK_S
             for log in self.logs:
                 self._apply_retention(log)
@@ -241,7 +256,8 @@ class Reader:
         return count
 
     def _apply_retention(self, log: Log) -> None:
-        log.delete_old_records(self.now - self.retention_s, self.capacity)
+        if not self.disk:
+            log.delete_old_records(self.now - self.retention_s, self.capacity)
         if log.has_lost_records:
             if self.lost_at is None:
                 self.lost_at = self.now
@@ -304,7 +320,8 @@ class Reader:
             self.now - log.waits_since > max(20, 1.5 * (log.longest_waits[0] - self._sample_s)) for log in stuck
         )
         # While the steps are long, it is the number of samples that counts.
-        settled_at = min(self.now - SETTLING_S, self.looks[-3].at if len(self.looks) > 2 else 0)
+        settling_s = DISK_SETTLING_S if self.disk else SETTLING_S
+        settled_at = min(self.now - settling_s, self.looks[-3].at if len(self.looks) > 2 else 0)
         is_settling = self._restarted_at >= settled_at
         kinds, errors = {found.kind for found in findings}, {found.kind for found in findings if found.level == "error"}
         self.looks.append(Look(self.now, kinds, errors, self.alerts.firing, is_excused, is_settling))
