@@ -58,8 +58,6 @@ class DeleteOldSegments(Message, frozen=True, kw_only=True):
     """Node to a worker: delete the old segments of these actors up to these offsets, then answer with Done."""
 
     ends: dict[str, int]
-    # The timestamp up to which the node's records go; None if all old ones go.
-    until_ms: int | None = None
 
 
 AnyOldRecordsMessage = MakeRoom | ListOldSegments | PreviewOldSegments | OldSegmentsListed | DeleteOldSegments

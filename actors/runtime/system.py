@@ -52,8 +52,6 @@ class DiskSpace:
         self.settled_until: float = float("-inf")
         # Whether a write has found no space on a disk that tells of plenty, as under a user's quota.
         self.has_hidden_limit: bool = False
-        # As in the last ``DeleteOldSegments``.
-        self.deleted_until_ms: int | None = None
 
 
 class System:

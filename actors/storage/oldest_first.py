@@ -44,7 +44,6 @@ class Plan(NamedTuple):
     """The arguments of ``DeleteOldSegments``. ``waits``: delete nothing now, but look again soon."""
 
     ends: dict[str, int]
-    until_ms: int | None = None
     waits: bool = False
 
 
@@ -94,7 +93,7 @@ class OldestFirst:
         if taken:
             self._deletions.append(_Deletion(now, sum(segment.size for segment in taken), other))
             self.freed_bytes += self._deletions[-1].size
-        return Plan({segment.actor: segment.end for segment in taken}, taken[-1].newest_ms if leaves_some else None)
+        return Plan({segment.actor: segment.end for segment in taken})
 
     def _waits_for_logs(self, is_complete: bool, now: float) -> bool:
         if is_complete:

@@ -263,20 +263,12 @@ class Upkeep:
         self._on_retention_done(result)
         done()
 
-    def effective_retention_ms(self) -> int:
-        """The age at which records go from this disk now; -1 if none go for their age. Uses no file of the log."""
-        config = self._log.config
-        if not config.delete:
-            return -1
-        if not config.retention_is_minimum:
-            return config.retention_ms
-        if self._log.tier_id:
-            return -1
+    def _deletes_by_age(self) -> bool:
+        """Whether old records would go from this log now. Uses no file of the log."""
+        if not self._log.config.retention_is_minimum:
+            return True
         used, free = self.room.recent_used_and_free_bytes()
-        excess, until_ms = bytes_over_half(used, free), self._system.disk_space.deleted_until_ms
-        if until_ms is not None and excess > -(used + free) // NEAR_HALF_PARTS:
-            return max(self._now_ms() - until_ms, config.retention_ms)
-        return config.retention_ms if excess > 0 else -1
+        return not self._log.tier_id and bytes_over_half(used, free) > -(used + free) // NEAR_HALF_PARTS
 
     def queue_trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
         """``Log.delete_records_before`` as a disk job. It replaces a trim that waits."""
@@ -314,7 +306,7 @@ class Upkeep:
             self.stall = format_stall_warning(
                 self._name, config, self._log.retention.newest_timestamp_to_expire(config, remote_ms), self._now_ms()
             )
-        if self.stall and self.effective_retention_ms() < 0:
+        if self.stall and not self._deletes_by_age():
             self.stall = ""
         if self.stall and self._loop.time() >= self._stall_logged_at + STALL_LOG_S:
             self._stall_logged_at = self._loop.time()

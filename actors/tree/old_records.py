@@ -114,7 +114,6 @@ class OldRecords:
 
     async def delete_segments(self, order: m.DeleteOldSegments) -> None:
         """Do what Node has decided. The order also names the logs of other workers."""
-        self._space.deleted_until_ms = order.until_ms
         await self._visit(order.ends, lambda actor, upkeep, done: upkeep.delete_old_segments(order.ends[actor], done))
 
     def _log_actors(self, actors: Iterable[str]) -> list[str]:

@@ -64,17 +64,15 @@ def test_the_oldest_records_of_all_logs_go_until_the_disk_is_back_at_half() -> N
     pause_with_checks(stage)
     # The ages 60, 58, 56, 54, 52, 50, 48 and 46 would be next in the first log, but the second has 49 and 47.
     assert starts(stage) == [8, 2, 0] and stage.hosts[1].disk.used_bytes() == DISK // 2
-    assert 46 <= stage.leader().shell.serving.upkeep.effective_retention_ms() / DAY_MS < 47
     stage.calm()
 
 
 def test_records_of_the_last_seven_days_stay_on_a_disk_that_is_over_half_full() -> None:
     stage = small_disks(**ALONE)
     send(stage, 0, *[8] * 10, *[6.9] * 10)
-    assert stage.leader().shell.serving.upkeep.effective_retention_ms() == -1
     stage.hosts[1].disk.other_bytes = 60_000
     pause_with_checks(stage)
-    assert starts(stage) == [10] and stage.leader().shell.serving.upkeep.effective_retention_ms() == 7 * DAY_MS
+    assert starts(stage) == [10]
     stage.calm()
 
 

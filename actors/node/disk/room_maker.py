@@ -58,7 +58,7 @@ class RoomMaker:
             if plan is None:
                 return
             if not plan.waits:
-                await self._ask_workers(m.DeleteOldSegments(ends=plan.ends, until_ms=plan.until_ms))
+                await self._ask_workers(m.DeleteOldSegments(ends=plan.ends))
                 if not plan.ends:
                     return
                 ordered |= plan.ends

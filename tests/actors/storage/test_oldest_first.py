@@ -23,13 +23,13 @@ def plan(answers: list[OldSegmentsListed], **options: Any) -> Plan | None:
 def test_nothing_goes_at_exactly_half_and_equal_timestamps_do_not_all_go() -> None:
     assert plan(listed(5000)) is None
     equal = [OldSegment(7, actor, end, 100) for actor in "ab" for end in (1, 2, 3)]
-    assert plan(listed(5201, equal)) == Plan({"a": 2, "b": 1}, 7)
+    assert plan(listed(5201, equal)) == Plan({"a": 2, "b": 1})
 
 
 def test_no_younger_segment_passes_one_that_is_not_listed() -> None:
     segments = [OldSegment(1, "a", 1, 100, has_more=True), OldSegment(9, "b", 1, 100)]
-    assert plan(listed(6000, segments)) == Plan({"a": 1}, 1)
-    assert plan(listed(5100, segments), stuck={"a"}) == Plan({"b": 1}, 9)
+    assert plan(listed(6000, segments)) == Plan({"a": 1})
+    assert plan(listed(5100, segments), stuck={"a"}) == Plan({"b": 1})
 
 
 def test_files_that_wait_for_their_deletion_count_as_free_unless_producers_are_refused() -> None:
@@ -39,15 +39,15 @@ def test_files_that_wait_for_their_deletion_count_as_free_unless_producers_are_r
 
 def test_space_that_the_file_system_frees_late_causes_no_second_deletion() -> None:
     node = OldestFirst()
-    assert node.plan(listed(5300), 0.0, has_all=True) == Plan({"a": 3}, 3)
+    assert node.plan(listed(5300), 0.0, has_all=True) == Plan({"a": 3})
     assert node.plan(listed(5300, SEGMENTS[3:]), 1.0, has_all=True) is None
-    assert node.plan(listed(5400, SEGMENTS[3:], live_bytes=1800), 2.0, has_all=True) == Plan({"a": 4}, 4)
-    assert node.plan(listed(5400, SEGMENTS[4:]), 3.0 + SETTLE_S, has_all=True) == Plan({"a": 8}, 8)
+    assert node.plan(listed(5400, SEGMENTS[3:], live_bytes=1800), 2.0, has_all=True) == Plan({"a": 4})
+    assert node.plan(listed(5400, SEGMENTS[4:]), 3.0 + SETTLE_S, has_all=True) == Plan({"a": 8})
 
 
 def test_on_a_full_disk_late_space_is_awaited_only_for_a_moment() -> None:
     node, large = OldestFirst(), [OldSegment(1, "a", 1, 5000), OldSegment(2, "a", 2, 1000)]
-    assert node.plan(listed(9900, large, is_low=True), 0.0, has_all=True) == Plan({"a": 1}, 1)
+    assert node.plan(listed(9900, large, is_low=True), 0.0, has_all=True) == Plan({"a": 1})
     assert node.plan(listed(9900, large[1:], is_low=True), 0.1, has_all=True) == Plan({}, waits=True)
     assert node.plan(listed(9900, large[1:], is_low=True), 0.1 + SETTLE_LOW_S, has_all=True) == Plan({"a": 2})
 
@@ -56,7 +56,7 @@ def test_a_log_that_cannot_be_asked_holds_up_the_others_for_a_while_but_not_on_a
     node = OldestFirst()
     assert node.plan(listed(5100, is_complete=False), 0.0, has_all=True) == Plan({}, waits=True)
     assert node.plan(listed(5100), 1.0, has_all=False) == Plan({}, waits=True)
-    assert node.plan(listed(5100), PATIENCE_S, has_all=False) == Plan({"a": 1}, 1)
+    assert node.plan(listed(5100), PATIENCE_S, has_all=False) == Plan({"a": 1})
     assert plan(listed(9900, is_low=True, is_complete=False)) == Plan({"a": 20})
 
 
