@@ -28,6 +28,8 @@ OURS = "logeion"
 
 # Bindings replace librdkafka's name with their own, as in confluent-kafka-go or rdkafka-ruby.
 _LIBRDKAFKA = ("rdkafka", "confluent-kafka-")
+# ClickHouse replaces the version too, so that of its librdkafka is unknown.
+_CLICKHOUSE = "ClickHouse"
 
 # KIP-1022: in older versions of the request, clients take a feature whose lowest level is 0 for an error.
 ZERO_SINCE = 4
@@ -86,13 +88,17 @@ def build_versions_response(
 
 def is_from_librdkafka(request: apis.ApiVersionsRequest) -> bool:
     """Whether the client's software is librdkafka, or a binding of it."""
+    return request.client_software_name == _CLICKHOUSE or _names_librdkafka(request)
+
+
+def _names_librdkafka(request: apis.ApiVersionsRequest) -> bool:
     return any(part in request.client_software_name or part in request.client_software_version for part in _LIBRDKAFKA)
 
 
 def discards_brokers(request: apis.ApiVersionsRequest) -> bool:
     """Whether the client is librdkafka 2.10 or later. A binding names its own version first."""
     versions = re.findall(r"(\d{1,4})\.(\d{1,4})\.\d", request.client_software_version[-100:])
-    return is_from_librdkafka(request) and bool(versions) and tuple(map(int, versions[-1])) >= (2, 10)
+    return _names_librdkafka(request) and bool(versions) and tuple(map(int, versions[-1])) >= (2, 10)
 
 
 async def handle_api_versions(

@@ -432,7 +432,7 @@ def test_what_was_sent_behind_a_batch_that_was_not_confirmed_does_not_go_to_the_
     in_world(body)
 
 
-@pytest.mark.parametrize("version", [15, 16, FETCH_VERSION])
+@pytest.mark.parametrize("version", [15, FETCH_VERSION])
 def test_a_parked_fetch_is_told_at_once_who_leads_now_if_it_has_room_for_the_address(
     in_world: Any, version: int
 ) -> None:

@@ -10,7 +10,7 @@ from logeion.actors.gateway.core.brokers import broker_endpoints
 from logeion.actors.gateway.port import connection as connection_module
 from logeion.actors.gateway.port.connection import Connection, Direct
 from logeion.actors.gateway.port.librdkafka import STEADY_S, LostNodes
-from logeion.actors.gateway.port.versions import discards_brokers
+from logeion.actors.gateway.port.versions import discards_brokers, is_from_librdkafka
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata import image as md
 from logeion.actors.settings.config import Config
@@ -80,11 +80,13 @@ def test_a_node_that_stops_in_order_is_listed_but_closes_no_connection_elsewhere
         ("confluent-kafka-python", "2.16.2-rdkafka-2.9.0", False),
         ("confluent-kafka-javascript", "1.3.0-librdkafka-3.0.1", True),
         ("librdkafka", "unknown", False),
+        ("ClickHouse", "v25.3.1.1-lts", False),
         ("apache-kafka-java", "4.3.1", False),
     ],
 )
 def test_the_version_of_librdkafka_counts_and_not_that_of_its_binding(name, version, discards):
     assert discards_brokers(apis.ApiVersionsRequest(name, version)) == discards
+    assert is_from_librdkafka(apis.ApiVersionsRequest(name, version)) == (name != "apache-kafka-java")
 
 
 @pytest.fixture
