@@ -216,6 +216,11 @@ process-chaos: compile ## MINUTES=10 of kill -9, SIGSTOP and restarts on three n
 service-faults: compile ## MINUTES=10 of the README's service with bad records, an outage and two deploys, judged: SEED=0
 	$(PY) -m tests.soak.service --minutes $(MINUTES) --seed $(SEED)
 
+.PHONY: client-kills
+client-kills: KILLS = 6
+client-kills: tools compile ## KILLS=6 of nodes, each with a return and an election, under nine clients at their defaults (needs Go)
+	$(PY) -m tests.soak.client_kills --kills $(KILLS)
+
 .PHONY: transaction-kills
 transaction-kills: compile ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
 	$(PY) -m tests.soak.transaction_kills --kills $(KILLS) --seed $(SEED)

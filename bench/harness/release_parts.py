@@ -10,6 +10,7 @@ PARTS = {
     "sim": [f"sim-{name}" for name in SIMULATORS],
     "chaos": ["chaos", "service-faults"],
     "kills": [
+        "client-kills",
         "transaction-kills",
         "queue-kills",
         "registry-kills",
