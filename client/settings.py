@@ -80,8 +80,8 @@ class ProducerSettings(TypedDict, total=False):
     """Settings of a producer."""
 
     acks: Literal["all", 0, 1, -1]
-    """Who must have a record before it counts as sent: all in-sync replicas (``"all"`` or -1), the leader (1), or
-    nobody (0). Default: ``"all"``."""
+    """Who must have a record before it counts as sent: all in-sync replicas (``"all"`` or -1), or nobody (0).
+    Logeion treats 1 like ``"all"``; Apache Kafka then waits only for the leader. Default: ``"all"``."""
     enable_idempotence: bool
     """Keeps retries from duplicating or reordering records. Default: on with ``acks="all"``, which it needs."""
     linger_ms: float

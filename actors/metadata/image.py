@@ -543,7 +543,7 @@ class MetadataImage:
         return [state for state in self.partitions() if len(state.isr) < len(state.replicas) - len(state.adding)]
 
     def under_min_isr_partitions(self) -> list[PartitionChanged]:
-        """The partitions whose ISR is too small for acks=all."""
+        """The partitions whose ISR is too small to acknowledge records."""
         found = []
         for topic in self.topics.values():
             least = self.min_isr(topic.name)

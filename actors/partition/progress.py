@@ -107,7 +107,7 @@ class FollowerTracker:
         self._proposed_gap: tuple[int, int] | None = None
         self._gap_known = False
         self._min_insync = min_insync
-        # How many replicas must be in sync for acks=all, and for the watermark to move.
+        # How many replicas must be in sync for an acknowledgement, and for the watermark to move.
         self.min_isr: int = 1
         # When the machine's ``tick`` is due; None: nothing is awaited.
         self.deadline: float | None = None

@@ -119,7 +119,7 @@ class ReplicaSection(Section, frozen=True, kw_only=True):
     """How followers fetch from leaders, and whether they serve consumers."""
 
     lag_time_max_ms: Annotated[int, Meta(ge=100, le=INT_MAX)] = 1_500
-    """How long a follower may delay ``acks=all`` before it leaves the ISR (Kafka's ``replica.lag.time.max.ms``). A
+    """How long a follower may delay producers before it leaves the ISR (Kafka's ``replica.lag.time.max.ms``). A
     follower that is slow but steady gets longer."""
     fetch_wait_ms: Annotated[int, Meta(ge=10, le=600_000)] = 30_000
     """After this time without new records, the leader tells a follower that its fetch stays open until records arrive

@@ -22,6 +22,7 @@ PUBLISHED, TRIALS = ROOT / "bench/results", ROOT / "build/trials"
 STEPS = {
     "ordinary-1": "python -m bench.ordinary --nodes 1",
     "ordinary-3": "python -m bench.ordinary --nodes 3",
+    "acks": "python -m bench.acks",
     "cloud-disk": "python -m bench.ordinary --cloud-disk 2",
     "clients": "python -m bench.micro.clients",
     "by-key": "python -m bench.by_key",
@@ -38,7 +39,7 @@ STEPS = {
     "tracing": "python -m bench.tracing",
 }
 # These run no compiled code, whatever the checkout has.
-PLAIN_STEPS = ("by-key",)
+PLAIN_STEPS = ("by-key", "acks")
 
 
 class Origin(msgspec.Struct):

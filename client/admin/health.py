@@ -110,7 +110,7 @@ class Health(msgspec.Struct, frozen=True):
             if all(stalled.state.leader != node for stalled in self.stalled)
         ]
         found += [
-            f"{_format_partition(partition)} refuses acks=all: {_format_isr(partition)}"
+            f"{_format_partition(partition)} refuses writes: {_format_isr(partition)}"
             for partition in self.under_min_isr
             if partition.leader >= 0
         ]

@@ -33,7 +33,7 @@ KINDS: dict[str, Kind] = {
     "no_controller": Kind("The metadata quorum has no leader.", ("NoController",), state="Outage"),
     "offline": Kind("A partition has no leader.", ("PartitionsOffline",), state="Outage"),
     "stalled": Kind("A partition's leader takes no records.", ("PartitionsStalled",), state="Outage"),
-    "under_min_isr": Kind("A partition refuses acks=all.", ("UnderMinIsr",), state="Outage"),
+    "under_min_isr": Kind("A partition refuses writes.", ("UnderMinIsr",), state="Outage"),
     "under_replicated": Kind("A node's replicas are not in sync.", ("UnderReplicated",), state="Degraded"),
     "transaction_hangs": Kind("A transaction stays open beyond the longest timeout.", ("TransactionHangs",)),
     "retention_stalled": Kind("A future timestamp keeps retention from deleting."),

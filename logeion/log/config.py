@@ -508,7 +508,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _index_by_name(
         INT,
         "1",
         range_validator(1, INT_MAX),
-        "the number of in-sync replicas that acks=all needs",
+        "the number of in-sync replicas that a record needs to be acknowledged",
         "min.insync.replicas",
         field="min_insync_replicas",
         needs=NO_LEVEL,

@@ -49,7 +49,7 @@ def test_the_worst_of_a_partition_is_told_once() -> None:
     found = verdict(short)
     assert found.problems == ["orders-0 is under-replicated: in sync 1,2 of replicas 1,2,3"]
     alone = msgspec.structs.replace(WHOLE, in_sync=(1,))
-    assert verdict(alone).problems == ["orders-0 refuses acks=all: in sync 1 of replicas 1,2,3"]
+    assert verdict(alone).problems == ["orders-0 refuses writes: in sync 1 of replicas 1,2,3"]
     assert verdict(alone).under_replicated == (alone,)
     nobody = msgspec.structs.replace(WHOLE, leader=-1, in_sync=())
     assert verdict(nobody).problems == ["orders-0 has no leader"]

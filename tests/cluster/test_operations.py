@@ -168,7 +168,7 @@ def test_a_moving_topic_with_one_replica_takes_records_only_with_a_minimum_of_on
     create(cluster, "single", [2], min_insync_replicas="2")
     send(cluster, "single", [b"x" * 10_000] * 400)
     cluster.ask("cluster", "reassign", "single", "--to", "3", "--throttle", "50kB/s")
-    until(lambda: "single-0 refuses acks=all" in cluster.attempt("cluster", "health").stdout, ELECTED_S, "a refusal")
+    until(lambda: "single-0 refuses writes" in cluster.attempt("cluster", "health").stdout, ELECTED_S, "a refusal")
     cluster.ask("topic", "config", "single", "--set", "min.insync.replicas=1")
     send(cluster, "single", [b"during the move"])
     assert cluster.partition("single").isr == (2,)

@@ -26,7 +26,7 @@ HEALTH = ["cluster", "health"]
 _OF_PARTITIONS = {
     "offline": ("without a leader", "Nobody can write or read {}."),
     "stalled": ("stalled", "The leader of {} takes no records: it hangs, or its disk is full, fails or hangs."),
-    "under_min_isr": ("under min ISR", "Too few replicas of {} are in sync, so writes with acks=all are refused."),
+    "under_min_isr": ("under min ISR", "Too few replicas of {} are in sync, so writes are refused."),
 }
 
 Place = tuple[str, int]

@@ -69,7 +69,7 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "UnderMinIsr",
             f"sum without ({TARGET_LABELS}) ({_MANAGER}_underminisrpartitioncount) > 0",
             "1m",
-            "{{ $value }} partitions refuse acks=all. Run: logeion cluster health",
+            "{{ $value }} partitions refuse writes. Run: logeion cluster health",
         ),
         (
             "DataLost",

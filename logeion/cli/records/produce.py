@@ -110,7 +110,7 @@ def _parse_headers(
     type=click.Choice(["all", "1", "0"]),
     default="all",
     show_default=True,
-    help="Wait for all in-sync replicas, for the leader (1), or for nobody (0).",
+    help="Wait for all in-sync replicas, or for nobody (0). With 1, Apache Kafka waits only for the leader.",
 )
 @click.option("--subject", help="Each value is JSON: encode it by the latest schema of this subject.")
 @click.option("--schema-version", type=click.IntRange(min=1), metavar="N", help="Take this version of --subject.")
