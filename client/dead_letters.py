@@ -9,13 +9,12 @@ from typing import Any, cast
 
 from logeion.wire import apis, errors
 from logeion.wire.acls import Operation
+from logeion.wire.letter_topics import LETTER_BYTES, LETTERS_KEPT_MS
 from logeion.wire.records import Record as RawRecord
 
 from . import clock
 from .address_secrets import remove_address_secrets
 from .admin.queue_setup import (
-    LETTER_BYTES,
-    LETTERS_KEPT_MS,
     check_takes_letters,
     create_missing_letters_topic,
     try_to_create_letters_topic,

@@ -197,15 +197,15 @@ class QueueSettings(TypedDict, total=False):
     """Settings of a queue's worker."""
 
     safe: bool
-    """The worker gives the queue what it lacks of these: retries with backoff, whole dead letters in the topic
-    ``dlq.<group>``, and read_committed. With ``False`` it takes the queue as it is. Default: ``True``."""
+    """On Apache Kafka, the worker gives the queue dead letters in the topic ``dlq.<group>``, and read_committed. With
+    ``False`` it takes the queue as it is. Logeion's queues have both by default. Default: ``True``."""
     max_jobs: int
     """The most jobs that the worker holds: those that run, and those fetched with them. Default: ``1``."""
     job_timeout_ms: int
     """A job that runs longer is released at the next renewal of its lock. Its handler is not cancelled, but no longer
     counts towards ``max_jobs``. Default: ``43_200_000``."""
     auto_offset_reset: Literal["earliest", "latest"]
-    """Where a new queue begins. ``"latest"`` leaves that to the group's own setting. Default: ``"earliest"``."""
+    """Where a new queue begins. The group's own ``share.auto.offset.reset`` goes first. Default: ``"earliest"``."""
     fetch_max_bytes: int
     """The size limit of a fetch response. Default: ``8_388_608``."""
     until: Literal["end"] | None

@@ -70,8 +70,9 @@ class QueueRefused(Message, frozen=True, kw_only=True):
 class Acquire(Message, frozen=True, kw_only=True):
     """Gateway to Queue: lock available records for this member. The answer is Acquired, and waits for no record.
 
-    ``configs`` is what was set on the group. Whole batches are acquired, which may be more than ``max_records``, unless
-    that limit is ``exact`` (KIP-1206). The first batch may be larger than ``max_bytes``.
+    ``configs`` is what was set on the group, with the defaults of its dead letters. Whole batches are acquired, which
+    may be more than ``max_records``, unless that limit is ``exact`` (KIP-1206). The first batch may be larger than
+    ``max_bytes``.
     """
 
     member: str
@@ -225,6 +226,12 @@ class FindLeader(Message, frozen=True, kw_only=True):
     number: int
 
 
+class CreateLettersTopic(Message, frozen=True, kw_only=True):
+    """Queue to Node: have the group's default topic of dead letters created, if it is missing. Answer Done."""
+
+    group: str
+
+
 class LeaderFound(Message, frozen=True, kw_only=True):
     """Node to Queue: a partition's leader, its cluster port, and the topic's effective configuration.
 
@@ -308,6 +315,7 @@ AnyQueueMessage = (
     | DeleteQueues
     | JobsDeleted
     | FindLeader
+    | CreateLettersTopic
     | LeaderFound
     | OpenProgress
     | ProgressOpened

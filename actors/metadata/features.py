@@ -57,7 +57,9 @@ SUPPORTED: dict[str, list[int]] = {
 LOG_REPORTS = "log.reports"
 # Likewise: a node knows a mirror's ``exclude`` and ``follow_start``, and keeps the ``CopyProgress`` of its partitions.
 MIRROR_OPTIONS = "mirror.options"
-OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1], MIRROR_OPTIONS: [0, 1]}
+# Likewise: a node's queues begin at the oldest job, delay their retries and keep dead letters by default.
+QUEUE_DEFAULTS = "queue.defaults"
+OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1], MIRROR_OPTIONS: [0, 1], QUEUE_DEFAULTS: [0, 1]}
 
 # A node with ``tiering.url`` offers this. An older Controller records a new feature, but would drop a new field.
 STORE = "tiering.store"

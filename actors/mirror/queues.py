@@ -170,7 +170,7 @@ class Follower:
             config.name: config.value
             for config in theirs
             if config.source == "group" and config.value is not None
-            if config.name in ours and ours[config.name].value != config.value
+            if config.name in ours and (ours[config.name].value, ours[config.name].source) != (config.value, "group")
         }
         if changes:
             await self._check_current()

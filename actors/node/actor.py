@@ -27,6 +27,7 @@ from ..lanes.tls import admin_http_ssl_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
 from ..metadata.safety import settings_to_report
+from ..rules.queue_letters import topic_to_create
 from ..runtime.output.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
@@ -516,6 +517,14 @@ class NodeShell(Shell):
     @handles(m.FindLeader)
     def _find_leader(self, lane: Lane, request: int, message: m.FindLeader) -> m.Message:
         return find_leader(self.machine.state, message)
+
+    @handles(m.CreateLettersTopic)
+    def _create_letters_topic(self, lane: Lane, request: int, message: m.CreateLettersTopic) -> None:
+        if wanted := topic_to_create(self.machine.state.image, message.group, self.config.groups.offsets_retention_ms):
+            topic = m.TopicToCreate(name=wanted[0], configs={**wanted[1]})
+            self._controller_lane.relay_topic_creation(lane, request, topic)
+        else:
+            lane.reply(request, m.Done())
 
     @handles(m.ReadFailed)
     def _on_read_failed(self, lane: Lane, request: int, message: m.ReadFailed) -> None:

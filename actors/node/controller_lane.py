@@ -13,6 +13,7 @@ from logeion.wire.errors import (
     InvalidConfigError,
     NotControllerError,
     StaleBrokerEpochError,
+    TopicAlreadyExistsError,
 )
 
 from .. import messages as m
@@ -138,6 +139,19 @@ class ControllerLane(Component):
     def send_heartbeat(self, effect: Beat) -> None:
         """Send a heartbeat by this host's Controller."""
         self.call(effect.message, partial(self.on_heartbeat_response, effect.attempt), BEAT_S)
+
+    def relay_topic_creation(self, lane: Lane, request: int, topic: m.TopicToCreate) -> None:
+        """Have the topic created for an actor. The answer is Done if the topic exists afterwards."""
+
+        def on_reply(reply: m.AnyMessage | LaneError) -> None:
+            if not isinstance(reply, m.TopicsChanged):
+                lane.reply(request, m.Refused(code=NotControllerError.code, reason=f"{topic.name}: {reply}"))
+            elif (result := reply.results[0]).code in (0, TopicAlreadyExistsError.code):
+                lane.reply(request, m.Done())
+            else:
+                lane.reply(request, m.Refused(code=result.code, reason=f"{topic.name}: {result.reason}"))
+
+        self.call(m.CreateTopics(topics=[topic]), on_reply, RELAY_S)
 
     def relay_isr_proposal(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Pass a partition's proposal on, and the answer back."""

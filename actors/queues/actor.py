@@ -35,8 +35,9 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The special timestamps of ``FindOffset``.
 AT_END, AT_START = -1, -2
-# Locks and delays end in steps of this length, because each look at them reads all runs.
-STEP_MS = 20
+# Locks and delays end in steps of this length, because each look at them reads all runs. Many delayed runs make the
+# steps longer.
+STEP_MS, STEP_RUNS = 20, 2_000
 # The pause before the leader is asked again for the first offset, and the time for the last messages to leave.
 AGAIN_S, GOODBYE_S = 0.02, 0.02
 # The pause after a search by time that the store has failed.
@@ -338,7 +339,8 @@ class QueueShell(CompanionShell):
             self._partition.call(watch, on_reply=self._on_watch_response, timeout_s=WATCH_S)
         self._report_blocking_limit(machine)
         if machine.due_ms < math.inf:
-            self._alarm.set_deadline((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
+            step_ms = STEP_MS << (len(machine.delayed.all) // STEP_RUNS).bit_length()
+            self._alarm.set_deadline((math.ceil(machine.due_ms / step_ms) * step_ms + 1 - self._clock_ms) / 1000)
         if machine.archiving.all and (self._mailing is None or self._mailing.done()):
             self._mailing = self.spawn(self._dead_letters.write_pending_dead_letters())
 

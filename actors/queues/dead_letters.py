@@ -20,12 +20,13 @@ from logeion.wire.errors import (
     KafkaError,
     OffsetNotAvailableError,
     StorageError,
+    UnknownTopicOrPartitionError,
 )
+from logeion.wire.letter_topics import DEAD_LETTER_PREFIX, LETTER_BYTES, TAKES_LETTERS
 
 from .. import messages as m
 from ..lanes.calls import future_result_setter
-from ..lanes.lane import LaneError
-from ..rules.queue_settings import DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS
+from ..lanes.lane import LaneError, RefusedError
 from ..runtime.companion import CompanionShell
 from ..runtime.loop.pacer import Line
 from . import letters
@@ -38,8 +39,8 @@ from .runs import Run
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The most letters and bytes of one append, and the letters that are made in one turn of the loop.
-LETTERS_MAX, BYTES_MAX, STEP_LETTERS = 1_000, 16 * 1024 * 1024, 100
+# The most letters of one append, and the letters that are made in one turn of the loop.
+LETTERS_MAX, STEP_LETTERS = 1_000, 100
 APPEND_MS = 10_000
 
 
@@ -103,21 +104,33 @@ class DeadLetters:
         if not name:
             log.warning("%s names no topic any more, so %d records get no dead letter", spec.actor, len(wanted))
             return len(wanted)
+        if name == spec.topic:
+            # The jobs are letters of this queue already. A further letter would be the next job, without end.
+            return len(wanted)
         question = m.FindLeader(topic=name, number=spec.partition)
-        found = await find_leader(self._shell, question)
-        if not name.startswith(DEAD_LETTER_PREFIX) or found.configs.get(TAKES_DEAD_LETTERS, "").lower() != "true":
-            raise InvalidTopicError(f"{name} must begin with {DEAD_LETTER_PREFIX!r} and have {TAKES_DEAD_LETTERS}=true")
+        found = await self._find_leader_or_create_topic(question)
+        if not name.startswith(DEAD_LETTER_PREFIX) or found.configs.get(TAKES_LETTERS, "").lower() != "true":
+            raise InvalidTopicError(f"{name} must begin with {DEAD_LETTER_PREFIX!r} and have {TAKES_LETTERS}=true")
         config = LogConfig.from_topic(found.configs)
         if config.subject_strategies:
             raise InvalidTopicError(f"{name} must not check schemas: it would refuse what no worker can read")
-        max_bytes = min(config.max_message_bytes, config.segment_bytes, BYTES_MAX)
-        batch = Letters(self._group, spec.topic, spec.partition, max_bytes)
+        max_bytes = min(config.max_message_bytes, config.segment_bytes, LETTER_BYTES)
+        batch = Letters(self._group, spec.topic, spec.partition, max_bytes, settings.delivery_limit)
         done = await self._fill_batch(batch, wanted, config, copies=settings.copies_records)
         if batch.count:
             target = await self._connect_to_leader(question, found)
             append = m.Append(epoch=found.epoch, acks=-1, timeout_ms=APPEND_MS)
             await target.request(append, (batch.build_batch(self._shell.system.now_ms()),))
         return done
+
+    async def _find_leader_or_create_topic(self, question: m.FindLeader) -> m.LeaderFound:
+        """Raises ``LaneError`` until Node knows the topic."""
+        try:
+            return await find_leader(self._shell, question)
+        except RefusedError as error:
+            if error.code == UnknownTopicOrPartitionError.code and (node := self._shell.node_lane) is not None:
+                await node.request(m.CreateLettersTopic(group=self._group), timeout_s=APPEND_MS / 1000)
+            raise
 
     async def _connect_to_leader(self, question: m.FindLeader, found: m.LeaderFound) -> LeaderLane:
         target = self._target
@@ -128,7 +141,7 @@ class DeadLetters:
 
     async def _fill_batch(self, batch: Letters, wanted: dict[int, Run], config: LogConfig, *, copies: bool) -> int:
         header: BatchHeader | None = None
-        records: dict[int, bytes] | None = {}
+        records: dict[int, letters.Original] | None = {}
         self._batches.refresh_log_state(read_committed=self._machine.settings.is_read_committed)
         for done, (offset, run) in enumerate(wanted.items()):
             if offset >= self._batches.state.high_watermark:
@@ -137,7 +150,7 @@ class DeadLetters:
             if reads:
                 data = await self._batches.read_batch_bytes(offset)
                 header, records = read_header(data) if data else None, {}
-                if header is not None and copies and not header.is_control:
+                if header is not None and not header.is_control:
                     records = await self._extract_records(data, header, wanted, config)
             if reads or not done % STEP_LETTERS:
                 await asyncio.sleep(0)
@@ -145,13 +158,16 @@ class DeadLetters:
                 continue
             record = records.get(offset) if records is not None else None
             omitted = "" if record or not copies else letters.UNREADABLE if records is None else letters.GONE
-            if not batch.try_add_dead_letter(offset, run, record, omitted, self._machine.reasons.by_offset.get(offset)):
+            copy, stamp = (record.data if copies else None, record.timestamp) if record else (None, None)
+            if not batch.try_add_dead_letter(
+                offset, run, copy, omitted, self._machine.reasons.by_offset.get(offset), stamp
+            ):
                 return done
         return len(wanted)
 
     async def _extract_records(
         self, data: bytes, header: BatchHeader, wanted: dict[int, Run], config: LogConfig
-    ) -> dict[int, bytes] | None:
+    ) -> dict[int, letters.Original] | None:
         """The wanted records of a batch; None if its producer has sent records that cannot be decoded."""
         try:
             verify_crc(data, header)

@@ -6,6 +6,7 @@ A copied record keeps its bytes, from its key to its last header. The headers th
 from __future__ import annotations
 
 from collections.abc import Container
+from typing import NamedTuple
 
 from logeion.log.steps import Steps
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, new_batch
@@ -16,6 +17,7 @@ from .reasons import Failure
 from .runs import Run
 
 REJECTED, EXHAUSTED = "Offset rejected by client.", "Offset delivery count exceeded the threshold."
+CROWDED_OUT = "Offset given up early: too many records wait for a retry."
 # Why a letter lacks the copy that its group has asked for.
 GONE = "The record was deleted by retention or compaction."
 TOO_LARGE = "The record is too large for this topic."
@@ -27,13 +29,20 @@ _NOTHING = b"\x01\x01\x00"
 _RECORD_HEAD = 16
 
 
-def find_records(header: BatchHeader, wanted: Container[int], body: memoryview) -> Steps[dict[int, bytes]]:
-    """The records with these offsets in a batch's decompressed body, each from its key on."""
+class Original(NamedTuple):
+    """A job's record. ``data`` has its bytes from the key on."""
+
+    timestamp: int
+    data: bytes
+
+
+def find_records(header: BatchHeader, wanted: Container[int], body: memoryview) -> Steps[dict[int, Original]]:
+    """The records with these offsets in a batch's decompressed body."""
     found = {}
     for page in iter_record_pages(body, header):
-        for delta, _, _, _, key_at, end in page:
+        for delta, timestamp, _, _, key_at, end in page:
             if header.base_offset + delta in wanted:
-                found[header.base_offset + delta] = bytes(body[key_at:end])
+                found[header.base_offset + delta] = Original(timestamp, bytes(body[key_at:end]))
         yield None
     return found
 
@@ -41,20 +50,31 @@ def find_records(header: BatchHeader, wanted: Container[int], body: memoryview) 
 class Letters:
     """Collects the letters of one group and partition, for a batch of at most ``max_bytes``."""
 
-    def __init__(self, group: str, topic: str, partition: int, max_bytes: int) -> None:
+    def __init__(self, group: str, topic: str, partition: int, max_bytes: int, delivery_limit: int) -> None:
+        self._delivery_limit = delivery_limit
         self.count: int = 0
         self._group, self._topic, self._partition = group, topic, partition
         self._room = max_bytes - HEADER_SIZE - _RECORD_HEAD
         self._body = bytearray()
 
     def try_add_dead_letter(
-        self, offset: int, run: Run, record: bytes | None = None, omitted: str = "", failure: Failure | None = None
+        self,
+        offset: int,
+        run: Run,
+        record: bytes | None = None,
+        omitted: str = "",
+        failure: Failure | None = None,
+        timestamp: int | None = None,
     ) -> bool:
-        """Add the letter for this offset of the run. Returns False if it must wait for the next batch."""
+        """Add the letter for this offset of the run. Returns False if it must wait for the next batch.
+
+        A letter without a copy gets the record's ``timestamp``, by which a redrive recognises the original.
+        """
         # A reason never costs a letter its copy, and its text goes only with the copy.
         forms = [(record, "", _failure_headers(failure, with_text=True)), (record, "", {})] if record else []
         omitted = TOO_LARGE if record else omitted
-        forms += (_NOTHING, omitted, _failure_headers(failure, with_text=False)), (_NOTHING, omitted, {})
+        stamp: dict[str, object] = {} if timestamp is None else {"timestamp": timestamp}
+        forms += (_NOTHING, omitted, _failure_headers(failure, with_text=False) | stamp), (_NOTHING, omitted, stamp)
         for form in forms:
             letter = self._encode_dead_letter(offset, run, *form)
             if len(letter) <= self._room:
@@ -75,7 +95,7 @@ class Letters:
             "offset": offset,
             "group": self._group,
             "delivery.count": run.count,
-            "message": REJECTED if run.rejected else EXHAUSTED,
+            "message": REJECTED if run.rejected else CROWDED_OUT if run.count < self._delivery_limit else EXHAUSTED,
             **why,
         }
         if omitted:

@@ -10,15 +10,17 @@ Acquiring is not stored.
 
 from __future__ import annotations
 
+import heapq
 import math
 from collections.abc import Callable, Hashable
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
 
 from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
 from logeion.wire.reasons import Reason
-from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
+from logeion.wire.schema.share_records import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE, ACK_RENEW
 
 from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, QueueProgress, StoredRange
 from ..rules.queue_settings import KEYS, QueueSettings
@@ -28,6 +30,15 @@ from .runs import Run, Runs
 
 # The limits of unfinished runs and records while records may overtake. At either limit, no new ones are handed out.
 OPEN_RUNS_MAX, OPEN_RECORDS_MAX = 10_000, 100_000
+# Beyond this share of either limit, the success of a new record makes room: the most tried records die early. The rest
+# is for failures in a row, after which a further success must still be possible.
+CROWDED = 0.9
+# The most records that die early for one success.
+CROWDED_OUT_MAX = 100
+# Up to this number of delayed runs, each record has its own jitter. Beyond it, records that fail together stay so.
+SPREAD_RUNS_MAX = 1_000
+# Ranges are halved in at most this number of last attempts. Earlier, that would only slow down the end of an outage.
+HALVINGS_MAX = 12
 # The maximum number of batches that one acquisition looks at, and of offsets that it takes of one batch.
 BATCHES_MAX, BATCH_OFFSETS_MAX = 1_000, 10_000
 
@@ -63,13 +74,17 @@ class QueueMachine:
         self.due_ms: float = math.inf
         self._log_start = 0
         self._inherited_end = inherited_end
+        # The records that have failed their first attempt since the last success.
+        self._new_failures = 0
+        # Whether the last acquisition took records that had failed more than once.
+        self._has_retried = False
         for stored in progress.ranges:
             run = Run.from_stored(stored)
             if run.state == ARCHIVING:
                 self.archiving.add(run)
             else:
                 # The clock of the last leader may have been far ahead.
-                due_ms = min(run.due_ms, now_ms + settings.redelivery_delay_ms(run.count)) if run.count else 0
+                due_ms = min(run.due_ms, now_ms + settings.redelivery_delays_ms(run.count)[1])
                 self._make_available(replace(run, due_ms=due_ms, width=run.size), now_ms)
 
     # Questions
@@ -126,10 +141,16 @@ class QueueMachine:
         self, wish: Acquire, lane: Hashable, batch_at: BatchAt, now_ms: int
     ) -> tuple[list[tuple[int, int, int]], list[FileSpan]]:
         """Lock records, the lowest offsets first. Returns each (first, last, delivery count), and the batches."""
-        acquisition = _Acquisition(wish, int(min(wish.max_records, self._free_lock_count())))
-        self._acquire_redeliveries(acquisition, batch_at)
-        if not self.ready.all and not acquisition.throttled:
-            self._acquire_new_records(acquisition, batch_at)
+        most = int(min(wish.max_records, self._free_lock_count()))
+        acquisition = _Acquisition(wish, most)
+        # Retries take turns with the others, because many slow failures could keep all workers busy for hours.
+        if self._has_retried and self.settings.retry_delay_ms:
+            self._acquire_in_order(acquisition, batch_at, [run for run in self.ready.all if run.count < 2])
+        if not acquisition.runs:
+            acquisition.records = most
+            self._acquire_in_order(acquisition, batch_at, self.ready.all[:BATCHES_MAX])
+        if acquisition.runs:
+            self._has_retried = acquisition.runs[0].count >= 2
         due_ms = now_ms + self.settings.lock_ms
         ranges: list[tuple[int, int, int]] = []
         for run in acquisition.runs:
@@ -142,23 +163,29 @@ class QueueMachine:
                 ranges.append((run.first, run.last, count))
         return ranges, acquisition.spans
 
-    def _acquire_redeliveries(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
-        while self.ready.all:
-            run = self.ready.all[0]
-            most = self._redelivery_batch_limit(run)
+    def _acquire_in_order(self, acquisition: _Acquisition, batch_at: BatchAt, ready: list[Run]) -> None:
+        """Take these ready runs, and then new records."""
+        if all(self._acquire_again(acquisition, batch_at, run) for run in ready) and not acquisition.throttled:
+            self._acquire_new_records(acquisition, batch_at)
+
+    def _acquire_again(self, acquisition: _Acquisition, batch_at: BatchAt, run: Run) -> bool:
+        """Returns whether the whole run has fitted."""
+        first, most = run.first, self._redelivery_batch_limit(run)
+        while first <= run.last:
             if acquisition.runs and (most == 1 or acquisition.throttled != (most is not None)):
-                return
-            if (batch := acquisition.next_batch_if_fits(batch_at, run.first)) is None:
-                return
+                return False
+            if (batch := acquisition.next_batch_if_fits(batch_at, first)) is None:
+                return False
             last = min(run.last, batch.last)
             if batch.span is None:
-                self._mark_finished(self.ready.pop_range(run.first, last))
-                continue
-            if most is not None and not acquisition.runs:
-                acquisition.throttled, acquisition.records = True, min(acquisition.records, most)
-            acquisition.runs += self.ready.pop_range(
-                run.first, acquisition.reserve_offsets(batch.span, run.first, last)
-            )
+                self._mark_finished(self.ready.pop_range(first, last))
+            else:
+                if most is not None and not acquisition.runs:
+                    acquisition.throttled, acquisition.records = True, min(acquisition.records, most)
+                last = acquisition.reserve_offsets(batch.span, first, last)
+                acquisition.runs += self.ready.pop_range(first, last)
+            first = last + 1
+        return True
 
     def _redelivery_batch_limit(self, run: Run) -> int | None:
         """The most records that go out together with these; None without a limit.
@@ -167,7 +194,7 @@ class QueueMachine:
         the ranges are halved, and the last attempt goes alone.
         """
         limit = self.settings.delivery_limit
-        halvings = run.count - max(2, (limit + 1) // 2) + 1
+        halvings = run.count - max(2, (limit + 1) // 2, limit - HALVINGS_MAX) + 1
         if halvings <= 0:
             return None
         return 1 if run.count >= limit - 1 else max(1, run.width >> halvings)
@@ -205,6 +232,7 @@ class QueueMachine:
                 raise _no_lock_error(first)
             if last >= start:
                 self._check_locks_held(message.member, max(first, start), last, start)
+        may_die = 0
         for first, last, kind, reason in split_ranges_by_type(message, start):
             runs = self.locked.pop_range(first, last)
             if reason is not None and kind in (ACK_RELEASE, ACK_REJECT) and self.settings.dead_letter_topic:
@@ -220,6 +248,32 @@ class QueueMachine:
                     self._mark_dead(run, rejected=True)
             else:
                 self._mark_finished(runs)
+                if self._new_failures and kind == ACK_ACCEPT and runs:
+                    # If only retries succeed, an outage is ending, and the others will succeed too.
+                    successes = sum(run.size for run in runs if run.count == 1)
+                    may_die += min(2 * self._new_failures, CROWDED_OUT_MAX * successes)
+                    self._new_failures = 0
+        if may_die and self.settings.dead_letter_topic and self._is_crowded():
+            self._give_up_most_tried(may_die)
+
+    def _is_crowded(self) -> bool:
+        # Archiving records leave by themselves.
+        sets = (self.locked, self.ready, self.delayed)
+        return (
+            sum(len(runs.all) for runs in sets) >= CROWDED * OPEN_RUNS_MAX
+            or sum(runs.size for runs in sets) >= CROWDED * OPEN_RECORDS_MAX
+        )
+
+    def _give_up_most_tried(self, most: int) -> None:
+        """Make room for new records. At most this number of records die."""
+        waiting = [*self.delayed.all, *(run for run in self.ready.all if run.count >= 2)]
+        for run in heapq.nlargest(most, waiting, key=attrgetter("count")):
+            if most <= 0 or not self._is_crowded():
+                return
+            last = min(run.last, run.first + most - 1)
+            (dying,) = (self.delayed if run.due_ms else self.ready).pop_range(run.first, last)
+            self._mark_dead(dying, rejected=False)
+            most -= dying.size
 
     def _record_failure_reason(self, runs: list[Run], reason: Reason, *, rejected: bool) -> None:
         # Only in a group with copies has the Gateway checked that the worker may write to the letters' topic.
@@ -309,11 +363,15 @@ class QueueMachine:
             if run.count >= self.settings.delivery_limit:
                 self._mark_dead(run, rejected=False)
                 continue
-            delay_ms = self.settings.redelivery_delay_ms(run.count)
-            due_ms = now_ms + delay_ms if delay_ms else 0
-            released = Run(run.first, run.last, AVAILABLE, run.count, due_ms, width=run.width)
-            self._make_available(released, now_ms)
-            self.changes.append(released.to_stored())
+            self._new_failures += run.size if run.count == 1 else 0
+            shortest, longest = self.settings.redelivery_delays_ms(run.count)
+            is_spread = shortest < longest and len(self.delayed.all) + run.size <= SPREAD_RUNS_MAX
+            step = 1 if is_spread else run.size
+            for first in range(run.first, run.last + 1, step):
+                due_ms = now_ms + self.settings.redelivery_delay_ms(run.count, first) if longest else 0
+                released = Run(first, first + step - 1, AVAILABLE, run.count, due_ms, width=run.width)
+                self._make_available(released, now_ms)
+                self.changes.append(released.to_stored())
 
     def _make_available(self, run: Run, now_ms: int) -> None:
         if run.due_ms > now_ms:

@@ -7,9 +7,6 @@ from collections.abc import Mapping
 
 import msgspec
 
-# A topic takes dead letters only if its name begins so, and if it has this setting (KIP-1191).
-DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS = "dlq.", "errors.deadletterqueue.group.enable"
-
 EARLIEST, LATEST = "earliest", "latest"
 
 _BY_DURATION = re.compile(
@@ -43,25 +40,42 @@ KEYS = {
 }
 
 
-class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
-    """The defaults are Kafka's. Kafka lacks the last three settings."""
+# The factor between two delays. By default they grow slowly, so that a backlog of retries is soon done.
+GROWTH, OWN_LIMIT_GROWTH = 1.2, 2.0
+# The delays stop growing at this share of the longest one, which leaves room for jitter.
+LAST_SHARE = 0.8
+# The multiples of this number lie evenly between two whole numbers, however many of them are taken.
+GOLDEN_RATIO = 0.6180339887498949
 
-    offset_reset: str = LATEST
-    isolation_level: str = "read_uncommitted"
+
+class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
+    """Kafka lacks the last three settings. The defaults of dead letters depend on the cluster: see ``queue_letters``.
+
+    The default attempts last for at least four hours.
+    """
+
+    offset_reset: str = EARLIEST
+    isolation_level: str = "read_committed"
     lock_ms: int = 30_000
-    delivery_limit: int = 5
+    delivery_limit: int = 60
     locks_max: int = 2_000
     may_renew: bool = True
     dead_letter_topic: str = ""
     copies_records: bool = False
-    retry_delay_ms: int = 0
+    retry_delay_ms: int = 1_000
     retry_delay_max_ms: int = 900_000
     overtake: bool = False
+    # Whether the queue has set these. They are no settings themselves.
+    has_own_limit: bool = False
+    has_own_delay: bool = False
 
     @classmethod
     def from_configs(cls, configs: Mapping[str, str]) -> QueueSettings:
         """The settings of a group on which these keys were set. The Controller has checked the values."""
-        values: dict[str, str | int | bool] = {}
+        values: dict[str, str | int | bool] = {
+            "has_own_limit": KEYS["delivery_limit"] in configs,
+            "has_own_delay": KEYS["retry_delay_ms"] in configs,
+        }
         for key, kind in _TYPES.items():
             if (text := configs.get(key)) is not None:
                 values[key] = text.strip().lower() == "true" if kind is bool else kind(text.strip())
@@ -77,9 +91,22 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         """Whether ``locks_max`` counts locked records. Otherwise it is Kafka's span of offsets from the start on."""
         return self.overtake or self.retry_delay_ms > 0
 
-    def redelivery_delay_ms(self, deliveries: int) -> int:
-        """How long a record waits after this number of failed deliveries. The delay doubles each time."""
-        return min(self.retry_delay_ms << deliveries - 1, max(self.retry_delay_max_ms, self.retry_delay_ms))
+    def redelivery_delays_ms(self, deliveries: int) -> tuple[int, int]:
+        """The shortest and the longest wait of a record after this number of failed deliveries."""
+        earlier_waits = deliveries - (1 if self.has_own_delay else 2)
+        if earlier_waits < 0:
+            return 0, 0
+        first, most = self.retry_delay_ms, max(self.retry_delay_max_ms, self.retry_delay_ms)
+        grown = first * (OWN_LIMIT_GROWTH if self.has_own_limit else GROWTH) ** min(earlier_waits, 100)
+        shortest = max(first, min(grown, most * LAST_SHARE))
+        return round(shortest), min(round(2 * shortest), most)
+
+    def redelivery_delay_ms(self, deliveries: int, offset: int) -> int:
+        """The wait of one record. Its offset chooses the jitter, so records that have failed together drift apart."""
+        shortest, longest = self.redelivery_delays_ms(deliveries)
+        return shortest + round((longest - shortest) * (offset * GOLDEN_RATIO % 1))
 
 
-_TYPES = {field.encode_name: type(field.default) for field in msgspec.structs.fields(QueueSettings)}
+_TYPES = {
+    field.encode_name: type(field.default) for field in msgspec.structs.fields(QueueSettings) if field.name in KEYS
+}

@@ -37,9 +37,10 @@ from logeion.log.config import (
     range_validator,
 )
 from logeion.wire.errors import KafkaError
+from logeion.wire.letter_topics import DEAD_LETTER_PREFIX
 
 from ..metadata.image import CORDONED
-from ..rules.queue_settings import DEAD_LETTER_PREFIX, EARLIEST, KEYS, LATEST, QueueSettings, parse_reset_duration_ms
+from ..rules.queue_settings import EARLIEST, KEYS, LATEST, QueueSettings, parse_reset_duration_ms
 from ..rules.topic_names import validate_topic_name
 from ..rules.topic_patterns import compile_pattern
 from .log_levels import LEVELS, LOGGERS
@@ -210,14 +211,20 @@ GROUP_CONFIGS |= _build_config_table(
         "read_committed leaves out the records of open and aborted transactions",
     ),
     _queue_setting_row("lock_ms", _HALF_A_DAY, "how long a member may hold a record without renewing its lock"),
-    _queue_setting_row("delivery_limit", range_validator(1, 25), "how often a record is delivered before it is dead"),
+    _queue_setting_row(
+        "delivery_limit",
+        range_validator(1, 1_000),
+        "how often a record is delivered before it is dead; if you set this, the delays double",
+    ),
     _queue_setting_row("locks_max", range_validator(1, 10_000), "the most records in flight in one partition"),
     _queue_setting_row("may_renew", accept_any_value, "whether members may renew their locks (KIP-1222)"),
 )
 GROUP_CONFIGS |= _build_config_table(
     SHARE_2,
     _queue_setting_row(
-        "dead_letter_topic", _check_dead_letter_topic, "the topic for rejected and exhausted records (KIP-1191)"
+        "dead_letter_topic",
+        _check_dead_letter_topic,
+        "the topic for rejected and exhausted records (KIP-1191); an empty value drops them",
     ),
     _queue_setting_row(
         "copies_records", accept_any_value, "whether a dead letter has its record's key, value and headers"
@@ -226,7 +233,9 @@ GROUP_CONFIGS |= _build_config_table(
 GROUP_CONFIGS |= _build_config_table(
     SHARE_1,
     _queue_setting_row(
-        "retry_delay_ms", _HALF_A_DAY, "the delay before a record's second delivery; it doubles each time"
+        "retry_delay_ms",
+        _HALF_A_DAY,
+        "the first delay of a failed record; unless you set this, one retry comes before it at once",
     ),
     _queue_setting_row("retry_delay_max_ms", _HALF_A_DAY, "the longest delay before a further delivery"),
     _queue_setting_row(

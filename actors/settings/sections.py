@@ -240,8 +240,8 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     """The highest ``share.record.lock.duration.ms`` that a queue may set; at most 12 hours."""
     share_min_delivery_count_limit: Count = 2
     """The lowest ``share.delivery.count.limit`` that a queue may set."""
-    share_max_delivery_count_limit: Count = 10
-    """The highest ``share.delivery.count.limit`` that a queue may set; at most 25."""
+    share_max_delivery_count_limit: Count = 1_000
+    """The highest ``share.delivery.count.limit`` that a queue may set; at most 1,000."""
     share_min_partition_max_record_locks: Count = 100
     """The lowest ``share.partition.max.record.locks`` that a queue may set."""
     share_max_partition_max_record_locks: Count = 4_000

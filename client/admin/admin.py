@@ -14,6 +14,7 @@ import msgspec
 
 from logeion.wire import apis, errors
 from logeion.wire.fields import Struct
+from logeion.wire.letter_topics import default_dead_letter_topic
 
 from ..arguments import with_argument_checks
 from ..net.addresses import Address
@@ -24,7 +25,7 @@ from ..settings import ClientSettings, validate_settings
 from ..topics import TopicName, topic_name_of
 from .access import Access
 from .controller import REQUEST
-from .letter_sources import UNKNOWN_REQUEST, default_dead_letter_topic, describe_letter_source, is_before_first_letter
+from .letter_sources import UNKNOWN_REQUEST, describe_letter_source, is_before_first_letter
 from .letters import DeadLetter, newest_dead_letters
 from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
@@ -300,7 +301,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
 
         ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
         of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
-        A consumer group that has not made ``dlq.<name>`` yet has none.
+        A group or a queue whose ``dlq.<name>`` is not made yet has none.
         """
         if limit < 1:
             raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
@@ -457,18 +458,22 @@ def _raise_if_error(answer: object, about: str) -> None:
 
 async def find_letters_topic(admin: Admin, name: str) -> str:
     """The topic that the queue's setting names; else the default one, if it exists or may come. Raises ConfigError."""
+    topic = default_dead_letter_topic(name)
     with contextlib.suppress(*UNKNOWN_REQUEST):
         for setting in await admin.queue_configs(name):
-            if setting.name == DEAD_LETTER_TOPIC and setting.value:
+            if (
+                setting.name == DEAD_LETTER_TOPIC
+                and setting.value
+                and (setting.source == "group" or setting.value != topic)
+            ):
                 return setting.value
-    topic = default_dead_letter_topic(name)
     if await is_before_first_letter(admin, name, topic):
         return topic
     try:
         await admin.topic(topic)
     except (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError):
         raise errors.ConfigError(
-            f"{name!r} keeps no dead letters in {topic!r}, or this user may not see that topic. A queue keeps them "
-            "after `logeion queue setup`. If a program names another topic for them, give it (--from TOPIC, or source=)"
+            f"{name!r} keeps no dead letters in {topic!r}, or this user may not see that topic. "
+            "If a program names another topic for them, give it (--from TOPIC, or source=)"
         ) from None
     return topic

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import re
-import zlib
 from typing import NamedTuple
 
 from logeion.wire import errors
+from logeion.wire.letter_topics import default_dead_letter_topic
 
 from ..letter_headers import Origin
 from .queues import Queues
@@ -23,7 +22,7 @@ class LetterSource(NamedTuple):
     topic: str
     is_queue: bool
     reads: frozenset[str]
-    has_topic: bool = True  # a group makes its topic at its first letter
+    has_topic: bool = True  # the default topic is made at the first letter
 
     @property
     def owner(self) -> str:
@@ -42,12 +41,6 @@ class LetterSource(NamedTuple):
         return origin.place.topic in self.reads or not self.reads or origin.offset < 0
 
 
-def default_dead_letter_topic(group: str) -> str:
-    """The default topic for a group's dead letters. Not every name of a group fits into that of a topic."""
-    plain = re.sub(r"[^A-Za-z0-9._-]", "-", group)[:200]
-    return f"dlq.{group}" if plain == group else f"dlq.{plain}-{zlib.crc32(group.encode()):08x}"
-
-
 async def describe_letter_source(admin: Queues, name: str, topic: str, *, to_list: bool = False) -> LetterSource:
     """A group that does not exist reads nothing. ``to_list`` needs no permission on it. Raises LogeionError."""
     with contextlib.suppress(*[errors.GroupAuthorizationFailedError] * to_list):
@@ -56,19 +49,23 @@ async def describe_letter_source(admin: Queues, name: str, topic: str, *, to_lis
             return LetterSource(name, topic, False, reads, not await is_before_first_letter(admin, name, topic))
         with contextlib.suppress(errors.GroupIdNotFoundError, *UNKNOWN_REQUEST):
             await admin.queue(name)
-            return LetterSource(name, topic, True, frozenset(at.topic for at in await admin.queue_backlog(name)))
+            reads = frozenset(at.topic for at in await admin.queue_backlog(name))
+            return LetterSource(name, topic, True, reads, not await is_before_first_letter(admin, name, topic))
     return LetterSource(name, topic, False, frozenset())
 
 
 async def is_before_first_letter(admin: Queues, name: str, topic: str) -> bool:
-    """Whether this is a consumer group's default topic, and the group has not made it yet. Raises LogeionError."""
+    """Whether this is the default topic of a group or a queue, and is not made yet. Raises LogeionError."""
     if topic != default_dead_letter_topic(name):
         return False
-    with contextlib.suppress(errors.GroupIdNotFoundError, errors.TopicAuthorizationFailedError):
+    with contextlib.suppress(errors.GroupIdNotFoundError, errors.TopicAuthorizationFailedError, *UNKNOWN_REQUEST):
         try:
             await admin._cluster.topic(topic, fresh=True)
         except errors.UnknownTopicOrPartitionError:
-            await admin.group(name)
+            try:
+                await admin.group(name)
+            except errors.GroupIdNotFoundError:
+                await admin.queue(name)
             return True
     return False
 

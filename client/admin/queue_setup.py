@@ -1,4 +1,4 @@
-"""Makes a queue safe: delays before retries, whole dead letters, and no jobs of aborted transactions.
+"""Gives a queue retry delays, whole dead letters and read_committed, where the brokers' defaults lack them.
 
 Groups and processors get their topics of dead letters in the same way.
 """
@@ -8,53 +8,36 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
+from typing import cast
 
-from logeion.wire import errors
+from logeion.wire import apis, errors
+from logeion.wire.letter_topics import (
+    OFFSETS_KEPT,
+    POLICY,
+    RETENTION_UNITS_MS,
+    TAKES_LETTERS,
+    default_dead_letter_topic,
+    letters_topic_configs,
+)
 
 from ..errors import ConnectError
 from ..net.cluster import Cluster
 from .admin import Admin, ConfigValue
 from .controller import Controller
-from .letter_sources import default_dead_letter_topic as default_dead_letter_topic
-from .operations import Operations
+from .operations import API_VERSIONS, Operations
 from .queues import DEAD_LETTER_TOPIC
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
-RETRY_DELAY, TAKES_LETTERS = "share.retry.delay.ms", "errors.deadletterqueue.group.enable"
+RETRY_DELAY, COPIES = "share.retry.delay.ms", "errors.deadletterqueue.copy.record.enable"
 SAFE = {
     RETRY_DELAY: "10000",
-    "errors.deadletterqueue.copy.record.enable": "true",
+    COPIES: "true",
     "share.isolation.level": "read_committed",
 }
-# A letter is larger than its job, and is not compressed. A broker writes no letter above this size.
-LETTER_BYTES = 16 * 2**20
-LETTERS_KEPT_MS = 90 * 24 * 3600 * 1000
-OFFSETS_KEPT, POLICY = "offsets.retention.minutes", "log.cleanup.policy"
-# The first of these that a broker has is its default retention. Logeion always has the first.
-RETENTION_UNITS_MS = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 # How long the brokers may take to tell these settings.
 ASK_S = 10.0
-
-
-def choose_letters_retention_ms(brokers: Sequence[Mapping[str, str]]) -> int | None:
-    """The ``retention.ms`` of a new topic of dead letters, by the brokers' settings. None: it takes their default.
-
-    A topic's own value overrides the operator's default. So it gets one only if that is known to keep more.
-    """
-    if any("delete" not in broker.get(POLICY, "delete") for broker in brokers):
-        return -1  # by default no record expires here, but a topic of letters must have the policy "delete"
-    try:
-        defaults_ms = [
-            next(int(broker[key]) * unit for key, unit in RETENTION_UNITS_MS.items() if key in broker)
-            for broker in brokers
-        ]
-        # A redrive's position is a group's offset. A letter that outlives it would be sent again.
-        kept_ms = min(LETTERS_KEPT_MS, min(int(broker[OFFSETS_KEPT]) for broker in brokers) * 60_000)
-    except (StopIteration, KeyError, ValueError):  # no broker has answered, or one hides a setting
-        return None
-    return kept_ms if all(0 <= default_ms < kept_ms for default_ms in defaults_ms) else None
 
 
 async def fetch_broker_retentions(cluster: Cluster, *, of_all: bool = True) -> list[dict[str, str]]:
@@ -79,9 +62,7 @@ async def create_missing_letters_topic(cluster: Cluster, name: str) -> bool:
     with contextlib.suppress(errors.UnknownTopicOrPartitionError):
         await admin.topic(name)
         return False
-    configs = {"cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
-    if kept_ms := choose_letters_retention_ms(await fetch_broker_retentions(cluster)):
-        configs["retention.ms"] = str(kept_ms)
+    configs = letters_topic_configs(await fetch_broker_retentions(cluster))
     try:
         try:
             await admin.create_topic(name, configs=configs | {TAKES_LETTERS: "true"})
@@ -117,6 +98,13 @@ async def check_takes_letters(cluster: Cluster, name: str, owner: str, *, from_b
     )
 
 
+async def has_safe_queue_defaults(cluster: Cluster) -> bool:
+    """Whether queues need no setup. They do on Apache Kafka, and beside a node of 0.6.0. Raises LogeionError."""
+    request = apis.ApiVersionsRequest(client_software_name="logeion", client_software_version="1")
+    answer = await cluster.retrying(lambda: cluster.call(API_VERSIONS, request), what="the cluster's features")
+    return cast(apis.ApiVersionsResponse, answer).has_safe_queues
+
+
 class QueueSetup:
     """The settings of one queue, which need not exist yet. All methods raise LogeionError."""
 
@@ -139,10 +127,10 @@ class QueueSetup:
             what=f"the settings of queue {self._group!r}",
         )
 
-    async def apply_safe_defaults(self) -> None:
-        """Adds the safe settings that the queue lacks, and its dead-letter topic."""
+    async def apply_safe_defaults(self, *, is_asked: bool = True) -> None:
+        """Adds the safe settings that the queue lacks, and its dead-letter topic. ``is_asked``: somebody chose that."""
         found = await self.fetch_settings()
-        known, own = {setting.name for setting in found}, _group_overrides(found)
+        known, own = {setting.name: setting.value for setting in found}, _group_overrides(found)
         if DEAD_LETTER_TOPIC not in known:
             reason = "this cluster has no dead letters, which need Logeion or Apache Kafka 4.4"
             way_out = "A worker with safe=False takes the queue as it is, which drops jobs that keep failing"
@@ -151,8 +139,12 @@ class QueueSetup:
             log.warning(
                 "queue %r: this cluster has no %s, so failed jobs are retried at once", self._group, RETRY_DELAY
             )
-        defaults = {DEAD_LETTER_TOPIC: default_dead_letter_topic(self._group)} | SAFE
+        defaults = {DEAD_LETTER_TOPIC: known[DEAD_LETTER_TOPIC] or default_dead_letter_topic(self._group)} | SAFE
         wanted = {key: own.get(key, value) for key, value in defaults.items() if key in known}
+        if await has_safe_queue_defaults(self._cluster):
+            del wanted[RETRY_DELAY]
+        if RETRY_DELAY in known and not is_asked:
+            del wanted[COPIES]  # on Logeion, copies would shut out the workers that may only read
         if not await create_missing_letters_topic(self._cluster, topic := wanted[DEAD_LETTER_TOPIC]):
             await check_takes_letters(self._cluster, topic, f"queue {self._group!r}", from_broker=True)
         await self.add_missing_settings(wanted)

@@ -111,7 +111,9 @@ def record_to_resend(letter: Letter, original: Record | None) -> Record | None:
     """The record to send; None if there is none. Apache Kafka's letters lack the headers, and by default the rest."""
     job = letter.job
     if job.key is None and job.value is None and not job.headers:
-        return original
+        # The offset may have another record by now, as in a topic that was deleted and created again.
+        stamp = letter.origin.notes.get("timestamp") if letter.origin.is_of_queue else None
+        return original if original is None or stamp in (None, b"%d" % original.timestamp) else None
     return original if original is not None and (original.key, original.value) == (job.key, job.value) else job
 
 

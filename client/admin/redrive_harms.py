@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import cast
 
 from logeion.wire import apis, errors
+from logeion.wire.letter_topics import OFFSETS_KEPT
 from logeion.wire.receipts import is_receipt_group
 from logeion.wire.schema.groups import HiddenReaders
 
@@ -19,7 +20,7 @@ from .admin import Admin
 from .groups import LIST_GROUPS, GroupListing
 from .letter_sources import LetterSource, fetch_topics_of_group
 from .places import Place, resolve_target_offsets
-from .queue_setup import OFFSETS_KEPT, fetch_broker_retentions
+from .queue_setup import fetch_broker_retentions
 from .queues import SHARE
 from .redrive import progress_group_id
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from logeion.wire.errors import ConfigError
+from logeion.wire.letter_topics import default_dead_letter_topic
 
-from ..admin.queue_setup import default_dead_letter_topic
 from ..consumer.retrier import Letters, Safety
 from ..consumer.retries import RetryPolicy
 from ..consumer.unused_options import RETRY_OPTIONS

@@ -165,18 +165,18 @@ class Client:
 
         See ``QueueSettings`` for the settings. Raises ConfigError.
 
-        A worker and ``logeion queue setup`` set these values where the group has none, and create the topic:
+        On Logeion a queue needs no setup. On Apache Kafka, and while a node runs 0.6.0, a worker sets these values
+        where the group has none, and creates the topic:
 
-        - ``share.retry.delay.ms``: 10000;
+        - ``share.auto.offset.reset``: earliest, if the group is new;
+        - ``share.retry.delay.ms``: 10000, if the brokers have that setting;
         - ``errors.deadletterqueue.topic.name``: ``dlq.<group>``, with a checksum if a topic cannot have that name;
-        - ``errors.deadletterqueue.copy.record.enable``: true;
+        - ``errors.deadletterqueue.copy.record.enable``: true; on Logeion only with ``safe=True``;
         - ``share.isolation.level``: read_committed.
 
-        A dead-letter topic that exists already needs ``errors.deadletterqueue.group.enable=true``, and must not be
-        compacted. A worker with ``safe=False`` skips this setup.
-
-        A new queue begins at the oldest record because the client sets the group's ``share.auto.offset.reset``. It does
-        not if the group exists, or has its own value.
+        If that topic exists already, it needs ``errors.deadletterqueue.group.enable=true``, and must not be compacted.
+        A worker with ``safe=False`` sets only the first value. A worker that may not set them logs a warning, or with
+        ``safe=True`` raises ConfigError.
         """
         taken = validate_settings(QueueSettings, settings, config)
         queue: Queue[Any, Any] = Queue(self._cluster, self._background, topics, group, taken)

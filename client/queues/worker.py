@@ -62,8 +62,8 @@ class Worker:
             limits[name] = value = settings.get(name, default)
             if not isinstance(value, int) or not 1 <= value < 2**31:
                 raise ConfigError(f"{name}={value!r}: must be a whole number from 1 to {2**31 - 1}")
-        self._safe = settings.get("safe", True)
-        if not isinstance(self._safe, bool):
+        self._safe = settings.get("safe")
+        if not isinstance(self._safe, bool | None):
             raise ConfigError(f"safe={self._safe!r}: must be True or False")
         self._cluster, self._group, self._topics = cluster, group, topics
         self._from_earliest = settings.get("auto_offset_reset", "earliest") == "earliest"
@@ -346,10 +346,9 @@ class Worker:
             except UnknownTopicOrPartitionError:
                 waits = "" if self.to_end else "; the worker waits for it"
                 log.warning("queue %r: there is no topic %r yet%s", self._group, topic, waits)
-        if self._from_earliest:
-            await preparation.start_at_earliest(self._cluster, self._group)
-        if self._safe:
-            await preparation.apply_safe_settings(self._cluster, self._group)
+        await preparation.prepare_queue(
+            self._cluster, self._group, self._topics, earliest=self._from_earliest, safe=self._safe
+        )
 
     def _report_error(self, error: LogeionError) -> None:
         if retry_advice(error).retry:

@@ -71,6 +71,8 @@ def check(image: MetadataImage, topic_id: str) -> None:
         assert int(image.dynamic_broker_config(key) or 1) > 0
     for level in log_levels.effective_levels("info", image.config_overrides(LOGGER, str(image.node))).values():
         assert level in log_levels.LEVELS
-    rows = topic_config_rows(image, image.config_overrides(TOPIC, "t")) + group_config_rows(image, "g", GroupsSection())
+    rows = topic_config_rows(image, image.config_overrides(TOPIC, "t")) + group_config_rows(
+        image, "g", GroupsSection(), has_acls=False
+    )
     rows += client_metrics_rows(image, "all") + log_level_rows(image, "info")
     assert all(isinstance(row.layers[0].value, str) for row in rows)

@@ -12,7 +12,7 @@ import pytest
 
 import logeion
 import logeion.testing
-from logeion.client.admin.queue_setup import OFFSETS_KEPT, TAKES_LETTERS, choose_letters_retention_ms
+from logeion.wire.letter_topics import OFFSETS_KEPT, TAKES_LETTERS, choose_letters_retention_ms
 from tests.client.queues import jobs, next_job
 from tests.harness import peers
 from tests.harness.tools import ROOT

@@ -12,9 +12,9 @@ import pytest
 import logeion
 from logeion import Topic, TopicPartition, streams
 from logeion.client import dead_letters
-from logeion.client.admin.queue_setup import LETTERS_KEPT_MS
 from logeion.client.admin.redrive import Redriven
 from logeion.client.partitioner import by_murmur2
+from logeion.wire.letter_topics import LETTERS_KEPT_MS
 from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S

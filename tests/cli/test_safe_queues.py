@@ -17,7 +17,8 @@ import pytest
 import logeion
 import logeion.aio
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.queue_setup import RETRY_DELAY, TAKES_LETTERS, default_dead_letter_topic
+from logeion.client.admin.queue_setup import RETRY_DELAY
+from logeion.wire.letter_topics import TAKES_LETTERS, default_dead_letter_topic
 from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
 from tests.client.queues import LOCK, PATIENCE_S, jobs, lags, next_job, records, wait_until_finished

@@ -19,11 +19,12 @@ import msgspec
 from logeion.actors import messages as m
 from logeion.actors.queues import store
 from logeion.actors.queues.actor import QueueShell
-from logeion.actors.rules.queue_settings import TAKES_DEAD_LETTERS, QueueSettings
+from logeion.actors.rules.queue_settings import QueueSettings
 from logeion.actors.rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.actors.runtime.resident import KILLED
 from logeion.actors.storage import compaction, upkeep
+from logeion.wire.letter_topics import TAKES_LETTERS
 from logeion.wire.records import Record
 from tests.sim.cluster_world import CALM_S, ClusterWorld, main
 from tests.sim.faults.queues import QueueFaults
@@ -183,7 +184,7 @@ class QueueWorld(TransactionWorld):
         wanted: dict[str, Any] = {QUEUES_TOPIC: QUEUES_CONFIGS | SMALL_SEGMENTS}
         wanted[TOPIC] = CLEANING.get(self.plan.cleaning, {})
         if self.plan.settings.dead_letter_topic:
-            wanted[LETTERS] = {TAKES_DEAD_LETTERS: "true"}
+            wanted[LETTERS] = {TAKES_LETTERS: "true"}
         if self.plan.transactions:
             wanted[TRANSACTIONS_TOPIC] = {}
         partitions, replicas = {TOPIC: self.settings.partitions}, self.settings.replicas

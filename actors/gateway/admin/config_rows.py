@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.log.config import RARE_CONFIGS, TOPIC_CONFIGS, TopicConfig
 
+from ...rules.queue_letters import TOPIC_KEY, letter_defaults, topic_to_read_letters
 from ...settings.group_settings import group_defaults
 from ...settings.log_levels import effective_levels
 from ...settings.resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP, GROUP_CONFIGS, LOGGER, LOGGER_CONFIGS
@@ -96,15 +97,18 @@ def topic_default_synonyms(image: MetadataImage, key: str) -> list[Layer]:
     return layers
 
 
-def group_config_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list[Row]:
+def group_config_rows(image: MetadataImage, name: str, settings: GroupsSection, *, has_acls: bool) -> list[Row]:
     """All keys of a group, whether or not it exists, as in Kafka."""
     own = image.config_overrides(GROUP, name)
     of_node = group_defaults(settings)
+    of_letters = letter_defaults(image, name, has_acls=has_acls)
+    if TOPIC_KEY not in own:
+        of_letters[TOPIC_KEY] = topic_to_read_letters(image, name)
     rows = []
     for key, known in sorted(GROUP_CONFIGS.items()):
         default = str(of_node.get(key, known.default))
         source = ConfigSource.DEFAULT if default == known.default else ConfigSource.STATIC_BROKER
-        layers = [Layer(f"group.{key}", default, source)]
+        layers = [Layer(f"group.{key}", of_letters.get(key, default), source)]
         if key in own:
             layers.insert(0, Layer(key, known.format_value(own[key]), ConfigSource.GROUP))
         rows.append(Row(key, layers, TYPES[known.type], known.doc))

@@ -16,7 +16,14 @@ from logeion.wire import apis
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import InvalidRequestError
 
-from ...metadata.features import LOG_REPORTS, MIRROR_OPTIONS, STORE, to_kafka_level
+from ...metadata.features import (
+    LOG_REPORTS,
+    MIRROR_OPTIONS,
+    QUEUE_DEFAULTS,
+    STORE,
+    all_nodes_support_level,
+    to_kafka_level,
+)
 from .connection import Clients, Exchange
 
 # KIP-511: the first version in which a client names its software, and the pattern for the name and version.
@@ -118,6 +125,10 @@ def gateway_versions_response(
     own = cluster.image.brokers.get(cluster.node)
     # Tools would try to finalise every feature that they are told of.
     offered = own.features if own else {}
-    supported = {name: levels for name, levels in offered.items() if name not in (LOG_REPORTS, MIRROR_OPTIONS, STORE)}
+    hidden = (LOG_REPORTS, MIRROR_OPTIONS, QUEUE_DEFAULTS, STORE)
+    supported = {name: levels for name, levels in offered.items() if name not in hidden}
     features = Features(supported, cluster.image.features, cluster.applied)
-    return build_versions_response(request, header.api_version, clients.handlers, features)
+    response = build_versions_response(request, header.api_version, clients.handlers, features)
+    if request.client_software_name == OURS:
+        response.has_safe_queues = all_nodes_support_level(cluster.image, QUEUE_DEFAULTS, 1)
+    return response

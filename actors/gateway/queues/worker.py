@@ -9,6 +9,7 @@ from logeion.wire.errors import KafkaError
 
 from ... import messages as m
 from ...metadata.image import Key
+from ...rules.queue_letters import COPY_KEY, TOPIC_KEY, letter_defaults
 from ...rules.queue_settings import QueueSettings
 from ...runtime.cluster.permissions import READ, TOPIC, WRITE, Permissions
 from ..port.connection import Connection
@@ -45,7 +46,7 @@ class Worker:
         if self._version == image.version and self._partitions is partitions and self._rights is rights:
             return
         self._version, self._partitions, self._rights = image.version, partitions, rights
-        self._configs = image.config_overrides("group", self.session.group)
+        self._configs = self._resolve_group_configs(rights)
         self.settings = QueueSettings.from_configs(self._configs)
         for key in [key for key in self._links if self._cluster.leader_error_code(*key)]:
             self._all.release_link(self._links.pop(key))
@@ -57,6 +58,15 @@ class Worker:
             except KafkaError as error:
                 self.objections[key] = error.with_traceback(None)
                 self.has_news |= key not in objections
+
+    def _resolve_group_configs(self, rights: Permissions) -> dict[str, str]:
+        image, group = self._cluster.image, self.session.group
+        own = image.config_overrides("group", group)
+        configs = {**letter_defaults(image, group, has_acls=self._cluster.config.acls.enabled), **own}
+        # Nobody has chosen this topic, so a worker that may not write there is served. Its letters get no copies.
+        if TOPIC_KEY not in own and not rights.allows(WRITE, TOPIC, configs[TOPIC_KEY]):
+            configs[COPY_KEY] = "false"
+        return configs
 
     def get_or_create_link(self, key: Key) -> QueueLink:
         """The link for this partition. Raises ``KafkaError`` if the member cannot read the partition here."""

@@ -8,15 +8,16 @@ from msgspec import Meta
 
 from logeion.admin_api.access import Need
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.letter_sources import default_dead_letter_topic, describe_letter_source
+from logeion.client.admin.letter_sources import describe_letter_source
 from logeion.client.admin.letters import DeadLetter, newest_dead_letters
 from logeion.client.admin.redrive import Redrive, Redriven, progress_group_id
 from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
 from logeion.console.search import decode_batch
+from logeion.wire.letter_topics import default_dead_letter_topic
 
-from ...rules.queue_settings import QueueSettings
+from ...rules.queue_letters import TOPIC_KEY, topic_to_read_letters
 from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
 from ..monitor.queries import Limit, Query
 from .kafka import Body, Kafka, Name
@@ -49,14 +50,14 @@ def _dead_letter_topic(kafka: Kafka, call: Call, name: str, topic: str | None) -
     if topic is None:
         kafka.users.require_named_permission(call, DESCRIBE_CONFIGS, GROUP, name)
         image = kafka.monitor.node_state.image
-        topic = QueueSettings.from_configs(image.config_overrides("group", name)).dead_letter_topic
-        if not topic:
-            topic = default_dead_letter_topic(name)
+        topic = topic_to_read_letters(image, name)
+        if not topic or TOPIC_KEY not in image.config_overrides("group", name):
+            topic = topic or default_dead_letter_topic(name)
             if image.topic(topic) is None or not kafka.users.permissions_for(call).allows(DESCRIBE, TOPIC, topic):
                 raise HttpError(
                     404,
                     f"{name} keeps no dead letters in {topic}",
-                    "a group makes that topic at its first letter. If the program has another one, name that topic",
+                    "that topic is made at the first letter. If the program has another one, name that topic",
                 )
     kafka.users.require_named_permission(call, READ, TOPIC, topic)
     return topic

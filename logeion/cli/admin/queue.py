@@ -68,9 +68,10 @@ async def _require_queue(admin: Admin, name: str) -> GroupInfo:
 @output_option
 @connection_options
 def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Make queue NAME safe: retry delays, a dead-letter topic, and read_committed.
+    """Give queue NAME a dead-letter topic with copies of the jobs, and read_committed.
 
-    The queue need not exist yet, and then begins at the oldest record. Settings that it has already stay.
+    On Logeion only the copies need this, and only with ACLs. The queue need not exist yet, and then begins at the
+    oldest record. Settings that it has already stay.
     """
 
     async def set_up_queue(cluster: Cluster) -> list[ConfigValue]:
@@ -148,8 +149,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     if archiving := sum(row.archiving or 0 for row in backlog.values()):
         print_err(
             f"warning: {format_count(archiving, 'dead letter')} not written yet. "
-            "If that lasts, check that their topic exists "
-            "and has errors.deadletterqueue.group.enable=true"
+            "If that lasts, the log of the partition's leader says why. "
+            "A topic that the queue's settings name must exist, and have errors.deadletterqueue.group.enable=true"
         )
     if deleted := sum(row.deleted or 0 for row in backlog.values()):
         print_err(

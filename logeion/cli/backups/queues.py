@@ -17,7 +17,6 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.net.coordinators import GROUP, Coordinator
 from logeion.wire import apis
 
-from . import shared
 from .archive import SavedProgress, SavedRange
 
 # The state of records that wait for their dead letters.
@@ -84,8 +83,9 @@ def _translate_share_offsets(
 async def _keep_pending_dead_letters(cluster: Cluster, saved: SavedProgress) -> SavedProgress:
     """A queue without a dead-letter topic would drop the letters that were not written yet. They become jobs again."""
     held = sum(span.last - span.first + 1 for span in saved.ranges if span.state == ARCHIVING)
-    if not held or (await shared.fetch_config_overrides(Admin(cluster), shared.GROUP, saved.group)).values.get(
-        DEAD_LETTER_TOPIC
+    if not held or any(
+        setting.name == DEAD_LETTER_TOPIC and setting.value
+        for setting in await Admin(cluster).queue_configs(saved.group)
     ):
         return saved
     print_err(

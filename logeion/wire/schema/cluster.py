@@ -4,7 +4,22 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ..fields import ZERO_UUID, Bool, Int8, Int16, Int32, Int64, Nullable, Since, String, Struct, Tagged, Until, Uuid
+from ..fields import (
+    OWN_TAG,
+    ZERO_UUID,
+    Bool,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    Nullable,
+    Since,
+    String,
+    Struct,
+    Tagged,
+    Until,
+    Uuid,
+)
 
 
 class ApiVersionsRequest(Struct):
@@ -48,6 +63,8 @@ class ApiVersionsResponse(Struct):
     finalized_features_epoch: Annotated[Int64, Since(3), Tagged(1)] = -1
     finalized_features: Annotated[list[FinalizedFeatureKey], Since(3), Tagged(2)] = []
     zk_migration_ready: Annotated[Bool, Since(3), Tagged(3)] = False
+    # Logeion's own: all nodes give a queue safe defaults, so a worker need not set it up.
+    has_safe_queues: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
 
 
 class MetadataRequestTopic(Struct):

@@ -9,7 +9,7 @@ from logeion.actors import messages as m
 from logeion.actors.queues import records
 from logeion.actors.queues.ledger import Ledger
 from logeion.actors.queues.machine import Batch, QueueMachine
-from logeion.actors.rules.queue_settings import QueueSettings
+from logeion.actors.rules.queue_settings import KEYS, QueueSettings
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 RECORD_BYTES = 10
@@ -40,14 +40,19 @@ def replayed(log: list[tuple[records.QueueKey, records.Value]], end: int = 0) ->
 
 
 class World:
-    """``sizes`` are the records of each batch. A negative size counts offsets with nothing to deliver."""
+    """``sizes`` are the records of each batch. A negative size counts offsets with nothing to deliver.
+
+    The group has Kafka's five attempts without a delay, unless ``settings`` say otherwise. None leaves a setting unset.
+    """
 
     def __init__(self, *sizes: int, **settings: Any) -> None:
+        own = {"delivery_limit": 5, "retry_delay_ms": 0} | settings
+        configs = {KEYS[name]: str(value) for name, value in own.items() if value is not None}
         self.batches: list[Batch] = []
         self.now = 1_000_000
         self.epoch = 0
         self.ledger = Ledger(0)
-        self.machine = QueueMachine(m.QueueProgress(0), QueueSettings(**settings), self.now)
+        self.machine = QueueMachine(m.QueueProgress(0), QueueSettings.from_configs(configs), self.now)
         self.log = self.ledger.open_writer_session("lane", hello(), m.OpenProgress(group="g")).records
         self.store(whole=True)
         self.append(*sizes)

@@ -19,7 +19,7 @@ maybe_bytes = st.none() | st.binary(max_size=200)
 def raw(record: Record) -> bytes:
     data = build_batch([record])
     found = finish(find_records(read_header(data), {record.offset}, memoryview(data)[HEADER_SIZE:]))
-    return found[record.offset]
+    return found[record.offset].data
 
 
 @settings(max_examples=50)
@@ -27,7 +27,7 @@ def raw(record: Record) -> bytes:
 def test_a_letter_has_the_records_key_value_and_headers_and_then_kafkas_headers(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]
 ) -> None:
-    batch = Letters("mäil", "orders", 3, 1 << 20)
+    batch = Letters("mäil", "orders", 3, 1 << 20, 5)
     assert batch.try_add_dead_letter(7, REJECTED, raw(Record(offset=7, key=key, value=value, headers=headers)))
     (letter,) = read_records(batch.build_batch(5), max_bytes=1 << 20)
     assert (letter.key, letter.value, letter.timestamp) == (key, value, 5)
@@ -45,7 +45,7 @@ def test_a_letter_has_the_records_key_value_and_headers_and_then_kafkas_headers(
 def test_no_batch_is_larger_than_its_topic_allows_and_a_letter_says_why_it_has_no_copy() -> None:
     copied = 0
     for size in range(700, 1_000, 7):
-        batch = Letters("g", "t", 0, 1_000)
+        batch = Letters("g", "t", 0, 1_000, 5)
         while batch.try_add_dead_letter(batch.count, REJECTED, raw(Record(value=bytes(size)))):
             pass
         data = batch.build_batch(0)

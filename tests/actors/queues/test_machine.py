@@ -122,7 +122,7 @@ def test_ranges_are_halved_and_the_last_attempt_goes_alone() -> None:
     assert (world.machine.start_offset, world.machine.dead) == (8, 8)
 
 
-def test_by_default_one_open_record_stops_the_partition_as_in_kafka() -> None:
+def test_without_a_retry_delay_one_open_record_stops_the_partition_as_in_kafka() -> None:
     world = World(*[50] * 6, locks_max=100)
     assert world.fetch(most=100) == [(0, 99, 1)]
     world.ack((1, 99, ACCEPT))
@@ -142,7 +142,7 @@ def test_records_may_overtake_an_open_one_while_the_locks_stay_limited() -> None
 
 def test_the_delay_doubles_up_to_its_limit_and_outlasts_the_leader() -> None:
     world = World(1, retry_delay_ms=1_000, retry_delay_max_ms=3_000)
-    for count, delay_ms in enumerate((1_000, 2_000, 3_000, 3_000), 1):
+    for count, delay_ms in enumerate((1_000, 2_000, 2_400, 2_400), 1):
         assert world.fetch() == [(0, 0, count)]
         world.ack((0, 0, RELEASE))
         world.wait(delay_ms - 1)
@@ -158,7 +158,7 @@ def test_a_leader_whose_clock_was_ahead_delays_no_record_for_longer() -> None:
     world.ack((0, 0, RELEASE))
     world.now -= 500_000
     world.change_leaders()
-    world.wait(1_000)
+    world.wait(2_000)
     assert world.fetch() == [(0, 0, 2)]
 
 
@@ -172,7 +172,7 @@ def test_delayed_records_do_not_stall_the_others_until_memory_is_at_its_limit(
         world.ack((*ranges[0][:2], RELEASE, ACCEPT))
     assert (world.machine.delayed.size, world.machine.end) == (delayed, 2 * delayed)
     assert "fixed limit" in world.machine.blocking_limit(world.end)
-    world.wait(60_000)
+    world.wait(120_000)
     assert len(world.fetch()) == 100
 
 

@@ -96,11 +96,12 @@ class Model:
                 job.state = "finished"
 
     def fail(self, job: Job, *, for_good: bool = False) -> None:
+        offset = next(at for at, other in enumerate(self.jobs) if other is job)
         if for_good or job.count >= self.settings.delivery_limit:
             self.seen["rejected" if for_good else "exhausted"] += 1
             job.state, self.dead = "archiving" if self.settings.dead_letter_topic else "finished", self.dead + 1
         else:
-            job.state, job.until = "available", self.world.now + self.settings.retry_delay_ms * 2 ** (job.count - 1)
+            job.state, job.until = "available", self.world.now + self.settings.redelivery_delay_ms(job.count, offset)
 
     def wait(self) -> None:
         self.world.wait(self.chance.choice((1, 150, 600)))

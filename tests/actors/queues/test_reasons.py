@@ -77,7 +77,7 @@ def test_the_reasons_are_limited_and_retries_leave_room_for_dead_jobs() -> None:
     [(10, (True, True, True)), (680, (True, False, False)), (1_000, (False, True, False)), (0, (False, True, False))],
 )
 def test_the_text_goes_only_with_the_copy_and_never_takes_its_room(size: int, found: tuple[bool, ...]) -> None:
-    batch = Letters("g", "t", 0, 1_000)
+    batch = Letters("g", "t", 0, 1_000, 5)
     batch.try_add_dead_letter(
         0, REJECTED, raw(Record(value=bytes(size))) if size else None, "" if size else GONE, Failure(WHY, 1)
     )
