@@ -93,7 +93,7 @@ def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) ->
     assert as_json(bootstrap, "queue", "reset", name, "-t", name, "--to-offset", "1", "--yes")["done"]
     with client.queue(name, group=name, safe=False) as queue:
         assert next_job(queue).value == b"b"
-    assert "keeps no dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
+    assert "has no new dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
 
 
 @pytest.mark.parametrize("copies", [True, False])

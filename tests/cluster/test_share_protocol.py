@@ -133,7 +133,7 @@ def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: Wi
 
 
 def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Members) -> None:
-    queue = new_queue(wire, [8])
+    queue = new_queue(wire, [8], {"share.delivery.count.limit": "5", "share.retry.delay.ms": "0"})
     worker, alone = member(queue), [(offset, offset, 5) for offset in range(8)]
     for wanted in [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4), *alone[:4], (4, 7, 4), *alone[4:]]:
         assert worker.take() == [wanted] and worker.ack((*wanted[:2], RELEASE)) == 0
@@ -141,7 +141,7 @@ def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Member
 
 
 def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireClient, member: Members) -> None:
-    worker = member(new_queue(wire, [50] * 3, {"share.partition.max.record.locks": "100"}))
+    worker = member(new_queue(wire, [50] * 3, {"share.partition.max.record.locks": "100", "share.retry.delay.ms": "0"}))
     assert worker.take(most=100) == [(0, 99, 1)]
     assert acquired(worker.get((1, 99, ACCEPT))) == {}
     assert configure(wire, worker.group, {"share.overtake.enable": "true"}) == 0
@@ -368,7 +368,7 @@ def test_group_settings_are_checked_and_shown(wire: WireClient) -> None:
         ("share.auto.offset.reset", "by_duration:PT1H", "by_duration:soon"),
         ("share.isolation.level", "read_committed", "dirty"),
         ("share.record.lock.duration.ms", "43200000", "999"),
-        ("share.delivery.count.limit", "2", "11"),
+        ("share.delivery.count.limit", "1000", "1001"),
         ("share.partition.max.record.locks", "100", "4001"),
         ("share.heartbeat.interval.ms", "15000", "4999"),
         ("share.retry.delay.ms", "1", "-1"),

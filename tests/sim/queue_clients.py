@@ -144,7 +144,9 @@ class Worker(Caller):
         kind = self.chance.choices((ACK_ACCEPT, ACK_RELEASE, ACK_REJECT), (7, 2, 1))[0]
         if record is None:
             kind = ACK_GAP
-        elif (lock.job.offset + self.world.seed) % POISON_EVERY == 0:
+        elif (lock.job.offset + self.world.seed) % POISON_EVERY == 0 or (
+            self.world.plan.outage and self.world.is_faulty
+        ):
             kind = ACK_RELEASE
         # A job is often long again, so that the late answer of its earlier worker meets this lock.
         is_long = self.chance.random() < (0.06 if lock.count == 1 else 0.3)

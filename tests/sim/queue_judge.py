@@ -1,4 +1,4 @@
-"""What must hold of queues (Q1 to Q8).
+"""What must hold of queues (Q1 to Q9).
 
 The judge knows committed bytes, what workers asked and were told, and which records a Queue has sent to a gateway. It
 reads ``__share_group_state`` and the dead letters by itself, and never looks into a machine.
@@ -12,6 +12,7 @@ Q5  What was confirmed is in the state log. That log takes nothing back, and is 
 Q6  A worker gets the committed bytes of each record that it has acquired. With read_committed, T1 holds too.
 Q7  Delivery counts are true and within the limit, and a released record waits for its retry delay.
 Q8  A Queue confirms no acknowledgement of a lock that another Queue has given.
+Q9  A record dies before its last attempt only if another one succeeds while the partition is near its limit.
 
 A lock is live until its time or its leader epoch is over, its worker ends it or loses the connection, or a fault kills
 its own Queue. The simulator also cuts lanes between two living processes of a host, which no kernel does. A Queue takes
@@ -114,6 +115,8 @@ class Job:
     # After a confirmed release: the attempts that count, and the end of the retry delay.
     released: int = 0
     due_at: float = 0.0
+    # The Queues that may give this job up early: since they last handed it out, another job has succeeded at the limit.
+    crowded_in: set[QueueProcess] = field(default_factory=set)
     is_dead: bool = False
     has_letter: bool = False
 
@@ -159,15 +162,16 @@ class QueueJudge:
     def committed(self, truth: Truth) -> None:
         """More of this partition is committed."""
         topic = truth.directory.rpartition("-")[0]
-        while topic in (TOPIC, LETTERS, QUEUES_TOPIC) and self._read_to[truth.directory] < truth.end:
+        has_letters = topic.startswith("dlq.")
+        while (has_letters or topic in (TOPIC, QUEUES_TOPIC)) and self._read_to[truth.directory] < truth.end:
             batch = truth.batches[self._read_to[truth.directory]]
             self._read_to[truth.directory] = batch.next
             for record in records_of(batch):
                 if topic == TOPIC:
                     is_marker = decision_of(batch) is not None
                     self._records[truth.directory][record.offset] = batch, None if is_marker else record
-                elif topic == LETTERS:
-                    self._letter(record)
+                elif has_letters:
+                    self._letter(topic, record)
                 else:
                     self._progress(record)
 
@@ -191,15 +195,15 @@ class QueueJudge:
             raise Violated(f"Q5: the state log takes {job} back from state {was} to {state}")
         is_due = job.sent[ACK_REJECT] > 0 or job.attempts >= self.settings.delivery_limit
         if state == ARCHIVING:
-            if not is_due:
-                raise Violated(f"Q4: {job} is given up after {job.attempts} attempts, and nobody has rejected it")
+            if not is_due and not job.crowded_in:
+                raise Violated(f"Q9: {job} is given up after {job.attempts} attempts, and nobody has rejected it")
             job.is_dead = True
         elif job.has_letter or (job.sent[ACK_ACCEPT] > 0 and not job.is_dead):
             self.count("finished")
         elif (excuse := self._no_job(job)) and (not job.is_dead or excuse == "marker"):
             self.count(f"skipped: {excuse}")
             self.world.excuse(f"job not delivered: {excuse}")
-        elif not is_due:
+        elif not is_due and not job.is_dead:
             raise Violated(f"Q1: {job} is finished after {job.attempts} attempts, and nobody has accepted it")
         elif self.settings.dead_letter_topic:
             raise Violated(f"Q4: {job} is finished without its dead letter")
@@ -228,14 +232,21 @@ class QueueJudge:
             for offset, (batch, record) in records.items()
         )
 
-    def _letter(self, letter: Record) -> None:
+    def _letter(self, topic: str, letter: Record) -> None:
         origin = {name[len(_ORIGIN) :]: value or b"" for name, value in letter.headers if name.startswith(_ORIGIN)}
         truth = self.world.partitions(origin["topic"].decode())[int(origin["partition"])]
         job = self.job(origin["group"].decode(), truth, int(origin["offset"]))
         if not job.is_dead:
             raise Violated(f"Q4: {job} has a dead letter, but the state log has not given it up")
-        rejected = b"rejected" in origin["message"]
-        if job.sent[ACK_REJECT] <= 0 if rejected else int(origin["delivery.count"]) != self.settings.delivery_limit:
+        if topic != self.settings.dead_letter_topic.replace("GROUP", job.group):
+            raise Violated(f"Q4: the dead letter of {job} is in {topic}")
+        causes = {
+            "rejected": job.sent[ACK_REJECT] > 0,
+            "early": bool(job.crowded_in),
+            "exceeded": int(origin["delivery.count"]) == self.settings.delivery_limit,
+        }
+        (cause,) = (word for word in causes if word.encode() in origin["message"])
+        if not causes[cause]:
             raise Violated(f"Q4: the dead letter of {job} names a wrong cause: {origin}")
         record = self._records[truth.directory][job.offset][1]
         is_omitted = "omitted" in origin and self._no_job(job)
@@ -245,7 +256,9 @@ class QueueJudge:
         own = [header for header in letter.headers if not header[0].startswith(_ORIGIN)]
         if (letter.key, letter.value, own) != (copied.key, copied.value, copied.headers):
             raise Violated(f"Q4: the dead letter of {job} is {letter}, and the record is {record}")
-        self.count("letter again" if job.has_letter else "letter: rejected" if rejected else "letter: exhausted")
+        self.count("letter again" if job.has_letter else f"letter: {cause}")
+        if topic != LETTERS:
+            self.count("letter in a topic that the broker has created")
         job.has_letter = True
 
     def trimming(self, offset: int) -> None:
@@ -280,6 +293,7 @@ class QueueJudge:
         for first, last, count in ranges:
             for job in (self.job(spec.group, truth, offset) for offset in range(first, last + 1)):
                 job.attempts += 1
+                job.crowded_in.discard(hand_out.queue)
                 job.hand_outs[member, hand_out.lane.other] = hand_out
                 job.givers.setdefault(member, set()).add(hand_out.queue)
                 if hand_out.asked_at > job.confirmed_at:
@@ -351,6 +365,22 @@ class QueueJudge:
                 own.until = 0.0
         return sent
 
+    def succeeding(self, queue: QueueProcess) -> None:
+        """A Queue hears that a job is accepted. The state log lags, so it has at least the Queue's open records."""
+        truth = self.world.partitions(TOPIC)[queue.spec.partition]
+        jobs = (self.job(queue.spec.group, truth, offset) for offset in range(truth.end))
+        waiting = [job for job in jobs if job.hand_outs and self._stored(job) == AVAILABLE]
+        if len(waiting) >= 0.9 * self.world.plan.open_max:
+            for job in waiting:
+                job.crowded_in.add(queue)
+
+    def _shortest_delay_s(self, failures: int) -> float:
+        first, unset = self.settings.retry_delay_ms, self.world.plan.unset
+        if (waits := failures - ("retry_delay_ms" in unset)) == 0:
+            return 0.0
+        grown = first * (1.2 if "delivery_limit" in unset else 2) ** (waits - 1)
+        return max(first, min(grown, 0.8 * self.settings.retry_delay_max_ms)) / 1000
+
     def refused(self, sent: Acknowledgement) -> None:
         """The Queue has not applied this acknowledgement."""
         sent.lock.job.sent[sent.kind] -= 1
@@ -379,9 +409,9 @@ class QueueJudge:
                 lock.until = sent.sent_at + self.settings.lock_ms / 1000 - CLOCKS_S
         elif sent.kind == ACK_RELEASE:
             if was_held and lock.count < self.settings.delivery_limit:
-                self.count("released with a delay" if self.settings.retry_delay_ms else "released")
+                self.count("released with a delay" if self._shortest_delay_s(lock.count) else "released")
                 job.released = max(job.released, lock.count)
-                job.due_at = sent.sent_at + self.settings.retry_delay_ms * 2 ** (lock.count - 1) / 1000 - CLOCKS_S
+                job.due_at = sent.sent_at + self._shortest_delay_s(lock.count) - CLOCKS_S
         else:
             job.confirmed_at = min(job.confirmed_at, now)
             if self._stored(job) == AVAILABLE:

@@ -13,17 +13,19 @@ import sys
 from functools import cached_property
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
+from unittest import mock
 
 import msgspec
 
 from logeion.actors import messages as m
-from logeion.actors.queues import store
+from logeion.actors.queues import machine, store
 from logeion.actors.queues.actor import QueueShell
-from logeion.actors.rules.queue_settings import QueueSettings
+from logeion.actors.rules.queue_settings import KEYS, QueueSettings
 from logeion.actors.rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.actors.runtime.resident import KILLED
 from logeion.actors.storage import compaction, upkeep
+from logeion.wire.apis import ACK_ACCEPT
 from logeion.wire.letter_topics import TAKES_LETTERS
 from logeion.wire.records import Record
 from tests.sim.cluster_world import CALM_S, ClusterWorld, main
@@ -60,6 +62,11 @@ class Plan(NamedTuple):
     # "compaction", "retention", "deletion" or nothing.
     cleaning: str = ""
     transactions: bool = False
+    # The fields of ``settings`` that the groups do not set. With ``dead_letter_topic``, the broker creates the topic.
+    unset: frozenset[str] = frozenset()
+    # A partition's limit of unfinished records, and whether all jobs fail while there are faults.
+    open_max: int = machine.OPEN_RECORDS_MAX
+    outage: bool = False
 
 
 def planned(seed: int) -> Plan:
@@ -78,7 +85,18 @@ def planned(seed: int) -> Plan:
         overtake=chance.random() < 0.3,
     )
     groups = ("a", "b") if not transactions and chance.random() < 0.1 else ("a",)
-    return Plan(settings, groups, chance.choice(("", "", "compaction", "retention", "deletion")), transactions)
+    plan = Plan(settings, groups, chance.choice(("", "", "compaction", "retention", "deletion")), transactions)
+    if chance.random() < 0.5:
+        return plan
+    # The default attempts take hours. So a world has either their number or their delays.
+    own = chance.choice(({"delivery_limit": chance.choice((3, 4))}, {"retry_delay_ms": 5, "retry_delay_max_ms": 20}))
+    own |= {"lock_ms": settings.lock_ms, "locks_max": settings.locks_max}
+    return plan._replace(
+        settings=QueueSettings(dead_letter_topic="dlq.GROUP", copies_records=True, **own),
+        unset=frozenset(KEYS.keys() - own.keys()),
+        open_max=chance.choice((3, 5, plan.open_max)),
+        outage=chance.random() < 0.2,
+    )
 
 
 def drawn(seed: int) -> Settings:
@@ -110,6 +128,8 @@ class QueueProcess(Faulty):
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         if isinstance(message, m.Acknowledge):
             self._acknowledging[lane, request] = message
+            if any(ACK_ACCEPT in types for _, _, types in message.ranges):
+                self.world.queues.succeeding(self)
         if isinstance(message, m.Acquire):
             self._asked[lane, request] = message.member, self.engine.time
         elif isinstance(message, m.ReturnUnsent):
@@ -183,7 +203,7 @@ class QueueWorld(TransactionWorld):
     def _topics(self) -> list[m.TopicToCreate]:
         wanted: dict[str, Any] = {QUEUES_TOPIC: QUEUES_CONFIGS | SMALL_SEGMENTS}
         wanted[TOPIC] = CLEANING.get(self.plan.cleaning, {})
-        if self.plan.settings.dead_letter_topic:
+        if self.plan.settings.dead_letter_topic == LETTERS:
             wanted[LETTERS] = {TAKES_LETTERS: "true"}
         if self.plan.transactions:
             wanted[TRANSACTIONS_TOPIC] = {}
@@ -202,7 +222,7 @@ class QueueWorld(TransactionWorld):
 
     def create_topic(self, name: str) -> None:
         """The groups' settings come first, so that every gateway that knows the topic has them."""
-        values = msgspec.to_builtins(self.plan.settings).items()
+        values = [(key, getattr(self.plan.settings, name)) for name, key in KEYS.items() if name not in self.plan.unset]
         changes = [m.ConfigChange(key=key, operation="set", value=str(value).lower()) for key, value in values]
         for group in self.plan.groups:
             self.administer(m.AlterConfigs(resource="group", name=group, changes=changes))
@@ -214,7 +234,7 @@ class QueueWorld(TransactionWorld):
             self._create(topic, internal=topic.name.startswith("__"))
 
     def all_led(self) -> bool:
-        return len(self.judge.truths) == sum(topic.partitions for topic in self._topics) and ClusterWorld.all_led(self)
+        return len(self.judge.truths) >= sum(topic.partitions for topic in self._topics) and ClusterWorld.all_led(self)
 
     def committed(self, truth: Truth, host: int) -> None:
         super().committed(truth, host)
@@ -240,6 +260,10 @@ class QueueWorld(TransactionWorld):
         return not self.is_producing and self.transactions.idle and ClusterWorld.settled(self)
 
     def _live(self) -> None:
+        with mock.patch.object(machine, "OPEN_RECORDS_MAX", self.plan.open_max):
+            self._work_under_faults()
+
+    def _work_under_faults(self) -> None:
         self.boot()
         chance, partitions = self.engine.random, self.partitions(TOPIC)
         self.faults = faults = QueueFaults(self, self.engine.time + FAULTY_S, self.hire)

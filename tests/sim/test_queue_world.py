@@ -14,7 +14,8 @@ REACHED = {
     *("renewed", "released", "released with a delay", "overtaken", "acknowledgement refused"),
     *("delivered again", "delivered in another epoch", "returned unsent", "state log trimmed"),
     "delivered after a Queue has crashed alone",
-    *("letter: rejected", "letter: exhausted", "dead without a topic for letters"),
+    *("letter: rejected", "letter: exceeded", "letter: early", "dead without a topic for letters"),
+    "letter in a topic that the broker has created",
     *("skipped: aborted", "skipped: marker", "skipped: compacted", "skipped: deleted", "retention"),
 }
 

@@ -27,7 +27,14 @@ from tests.sim.world.world import TOPIC
 
 pytestmark = pytest.mark.second_tier
 
-SETTINGS = QueueSettings(offset_reset="earliest", lock_ms=1000, dead_letter_topic=LETTERS, copies_records=True)
+SETTINGS = QueueSettings(
+    isolation_level="read_uncommitted",
+    delivery_limit=5,
+    retry_delay_ms=0,
+    lock_ms=1000,
+    dead_letter_topic=LETTERS,
+    copies_records=True,
+)
 
 
 class QueueStage(TransactionStage, QueueWorld):

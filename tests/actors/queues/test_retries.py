@@ -67,7 +67,7 @@ def test_no_job_dies_in_an_outage_of_four_hours_that_fills_the_partition(small_l
     while world.now < end_ms:
         world.wait(300_000)
         assert work(world, lambda _: False, most) == ([], [])
-    assert "fixed limit" in world.machine.blocking_limit(world.end)
+    assert len(world.machine.delayed.all) >= LIMIT
     world.change_leaders()
     for _ in range(100):
         world.wait(10_000)
