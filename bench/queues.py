@@ -118,7 +118,7 @@ def handovers_ms(peer: Peer, kills: int) -> Iterator[float]:
     name = "kills"
     with logeion.connect(peer.bootstrap) as client, client.producer() as producer:
         client.admin.create_topic(name, partitions=1)
-        queue = client.queue(name, group=name, safe=False)  # a retry's delay would hide the time
+        queue = client.queue(name, group=name, safe=False)
         for _ in range(kills):
             producer.send(name, b"job")
             command = [sys.executable, "-c", HOLDER, peer.bootstrap, name]

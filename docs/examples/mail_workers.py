@@ -58,8 +58,6 @@ def main() -> None:
         for topic in (name, f"sent-{name}"):
             client.admin.create_topic(topic, partitions=1)
             stack.callback(client.admin.delete_topic, topic)
-        stack.callback(client.admin.delete_topic, f"dlq.{name}")  # the first worker creates it
-        client.admin.alter_queue(name, set_values={"share.retry.delay.ms": 100})  # by default a retry waits 10 s
 
         mails = logeion.Topic(name, value=Mail)
         deadly = {chosen.mails * kill // (KILLS + 1) for kill in range(1, KILLS + 1)}

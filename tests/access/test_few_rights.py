@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 
 import logeion
 from logeion import Acl, errors
+from logeion.client.queues import preparation
 from logeion.wire import apis
 from logeion.wire.records import Record, build_batch
 from tests.access.table import ask
 from tests.cli.test_usage import run
-from tests.client.queues import PATIENCE_S, jobs, next_job
+from tests.client.queues import COPY, PATIENCE_S, jobs, next_job, records, wait_until_finished
 from tests.client.transactions import committed
 from tests.harness.broker import Broker
 from tests.harness.error_codes import Code
@@ -99,26 +101,65 @@ def test_group_lag_shows_the_groups_that_the_user_may_describe(guarded, client, 
     assert code == 0 and "shown" in out and "may not describe 1 group: 'hidden'" in err
 
 
-def test_a_worker_says_that_it_may_not_start_a_new_queue_at_the_oldest_job(guarded, client, capsys, caplog):
+@pytest.mark.parametrize("options", [{}, {"safe": True}, {"auto_offset_reset": "latest"}])
+def test_a_worker_that_may_only_read_needs_no_setup(client, caplog, options):
     name = jobs(client, [b"early"])
-    client.admin.create_acls([Acl("*", "read", "group", name)])
-    with client.queue(name, group=name, safe=False) as queue, client.producer() as producer:
-        assert until(lambda: producer.send(name, b"late") and queue.poll(0.2), PATIENCE_S).value == b"late"
-    assert f"`logeion queue reset {name} --to-earliest`" in caplog.text
-    assert run("queue", "reset", name, "--to-earliest", "-y", "-b", guarded.bootstrap, capsys=capsys)[0] == 0
-    assert next_job(client.queue(name, group=name, safe=False)).value == b"early"
+    client.admin.create_acls([Acl("*", "read", "group", name), Acl("*", "read", "topic", f"dlq.{name}")])
+    with client.queue(name, group=name, **options) as queue, client.producer() as producer:
+        job = until(lambda: producer.send(name, b"late") and queue.poll(0.2), PATIENCE_S)
+    assert job.value == (b"late" if "auto_offset_reset" in options else b"early")
+    assert "may not" not in caplog.text
 
 
-def test_a_safe_worker_with_few_rights_needs_a_queue_that_is_set_up(guarded, client, capsys):
-    name = jobs(client, [b"job"])
-    rights = [Acl("*", right, "group", name) for right in ("read", "describe_configs")]
-    rights.append(Acl("*", "write", "topic", f"dlq.{name}"))
-    client.admin.create_acls(rights)
+@pytest.mark.parametrize("asks_for_copies", [False, True])
+def test_a_letter_shows_no_job_to_those_who_may_not_read_it(guarded, client, capsys, asks_for_copies):
+    name = jobs(client, [b"secret"], {COPY: "true"} if asks_for_copies else None)
+    # Whoever may change the group's settings cannot have the jobs copied by a worker that may only read.
+    if asks_for_copies:
+        client.admin.create_acls([Acl("*", "read", "topic", f"dlq.{name}")])
     with client.queue(name, group=name) as queue:
-        with pytest.raises(logeion.ConfigError, match=f"`logeion queue setup {name}`.*safe=False"):
-            next_job(queue)
-    client.admin.delete_acls(rights)
-    assert run("queue", "setup", name, "-b", guarded.bootstrap, capsys=capsys)[0] == 0
-    client.admin.create_acls(rights)
+        next_job(queue).reject("the secret is wrong")
+        wait_until_finished(client, name)
+        client.admin.create_acls(hiding := [Acl("*", "read", "topic", name, deny=True)])
+        (letter,) = records(client, f"dlq.{name}", 1)
+        assert (letter.key, letter.value) == (None, None) and "secret" not in repr(letter.headers)
+        with pytest.raises(errors.TopicAuthorizationFailedError):
+            client.admin.redrive(name, to=jobs(client, []))
+    client.admin.delete_acls(hiding)
+    assert run("queue", "redrive", name, "-y", "-b", guarded.bootstrap, capsys=capsys)[0] == 0
     job = next_job(client.queue(name, group=name))
+    assert (job.key, job.value, job.offset) == (b"key of secret", b"secret", 1)
+
+
+def test_a_redrive_takes_no_other_record_for_the_original_of_a_letter(guarded, client, capsys):
+    name = jobs(client, [b"old"])
+    with client.queue(name, group=name) as queue:
+        next_job(queue).reject()
+        wait_until_finished(client, name)
+    client.admin.delete_topic(name)
+    client.admin.create_topic(name, partitions=1)
+    with logeion.connect(guarded.bootstrap) as other, other.queue(name, group=name) as queue:
+        other.producer().send(name, b"new").result(PATIENCE_S)
+        next_job(queue).accept().result(PATIENCE_S)
+    code, _, err = run("queue", "redrive", name, "-y", "-b", guarded.bootstrap, capsys=capsys)
+    assert code and "the original is gone" in err
+
+
+def test_after_the_setup_command_the_letters_have_copies(guarded, client, capsys):
+    name = jobs(client, [b"job"])
+    assert run("queue", "setup", name, "-b", guarded.bootstrap, capsys=capsys)[0] == 0
+    with client.queue(name, group=name) as queue:
+        next_job(queue).reject()
+        assert records(client, f"dlq.{name}", 1)[0].value == b"job"
+
+
+def test_where_queues_need_a_setup_a_worker_that_may_only_read_warns_and_works(client, caplog, monkeypatch):
+    monkeypatch.setattr(preparation, "has_safe_queue_defaults", AsyncMock(return_value=False))
+    name = jobs(client, [b"job"])
+    client.admin.create_acls([Acl("*", "read", "group", name)])
+    with client.queue(name, group=name, safe=True) as queue:
+        with pytest.raises(logeion.ConfigError, match=f"`logeion queue setup {name}`"):
+            next_job(queue)
+    job = next_job(client.queue(name, group=name))
+    assert f"`logeion queue reset {name} --to-earliest`" in caplog.text and "may not set up" in caplog.text
     assert (job.value, job.delivery_count) == (b"job", 1)

@@ -1,4 +1,4 @@
-"""A worker's setup, ``logeion queue setup`` and ``Queue.run`` against a real broker."""
+"""A queue's defaults, a worker's setup and ``Queue.run`` against a real broker."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ import pytest
 
 import logeion
 import logeion.aio
+from logeion.client.admin import queue_setup
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.queue_setup import RETRY_DELAY
+from logeion.client.queues import preparation
 from logeion.wire.letter_topics import TAKES_LETTERS, default_dead_letter_topic
-from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
-from tests.client.queues import LOCK, PATIENCE_S, jobs, lags, next_job, records, wait_until_finished
+from tests.client.queues import COPY, LOCK, PATIENCE_S, jobs, lags, next_job, records, wait_until_finished
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
 
 pytestmark = pytest.mark.second_tier
 
-QUICK = {RETRY_DELAY: "1"}
+QUICK = {RETRY_DELAY: "1", "share.delivery.count.limit": "5"}
 
 
 class Divisor(msgspec.Struct, array_like=True):
@@ -54,10 +55,14 @@ def own_settings(client: logeion.Client, name: str) -> dict[str, str | None]:
     return {setting.name: setting.value for setting in client.admin.queue_configs(name) if setting.source == "group"}
 
 
-@pytest.mark.parametrize("by_command", [False, True])
-def test_a_safe_queue_skips_aborted_jobs_delays_failed_ones_and_keeps_dead_ones(
-    client, bootstrap, by_command, capsys, caplog
-):
+@pytest.fixture
+def needs_setup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client takes the cluster for one with a node of 0.6.0."""
+    for module in (preparation, queue_setup):
+        monkeypatch.setattr(module, "has_safe_queue_defaults", AsyncMock(return_value=False))
+
+
+def test_a_new_queue_skips_aborted_jobs_delays_later_retries_and_keeps_dead_jobs(client):
     name, large = jobs(client, []), b"x" * 3 * 2**20
     with client.producer(transactional_id=name, compression_type="gzip", max_request_size=2**22) as producer:
         producer.begin_transaction()
@@ -66,20 +71,63 @@ def test_a_safe_queue_skips_aborted_jobs_delays_failed_ones_and_keeps_dead_ones(
         with producer.transaction():
             producer.send(name, large, b"key")
             producer.send(name, b"fails")
-    if by_command:
-        code, out, _ = run("queue", "setup", name, "-b", bootstrap, capsys=capsys)
-        assert code == 0 and f"dlq.{name}" in out and "earliest" in out
-    with client.queue(name, group=name, safe=not by_command) as queue:
-        next_job(queue).reject()
+    with client.queue(name, group=name) as queue:
+        job = next_job(queue)
+        assert client.admin.dead_letters(name) == [] and f"dlq.{name}" not in [
+            row.name for row in client.admin.topics()
+        ]
+        job.reject()
+        next_job(queue).release()
         job, began = next_job(queue), time.monotonic()
-        job.release().result(PATIENCE_S)
-        assert job.value == b"fails" and (queue.poll(0.2) is None or time.monotonic() - began > 9.9)
+        job.release()
+        assert (next_job(queue).value, job.delivery_count) == (b"fails", 2) and time.monotonic() - began > 0.99
+    until(lambda: client.admin.dead_letters(name), PATIENCE_S)
     (letter,) = records(client, f"dlq.{name}", 1)
-    assert (letter.key, letter.value == large) == (b"key", True)
-    assert own_settings(client, name)[RETRY_DELAY] == "10000" and "drops" not in caplog.text
+    assert (letter.key, letter.value == large, own_settings(client, name)) == (b"key", True, {})
+    settings = {setting.name: setting.value for setting in client.admin.topic_configs(f"dlq.{name}")}
+    assert settings["retention.ms"] == str(90 * 86_400_000)
 
 
-def test_first_workers_set_a_queue_up_together_and_keep_its_own_settings(client: logeion.Client) -> None:
+@pytest.mark.parametrize("obstacle", ["odd name", "other topic", "compacted topic", "colliding topic"])
+def test_a_queue_that_cannot_have_the_usual_topic_keeps_and_redrives_its_letters(client, obstacle):
+    name = jobs(client, [b"a"])
+    group = f"größe / {name}" if obstacle == "odd name" else name
+    theirs = f"dlq_{name}" if obstacle == "colliding topic" else f"dlq.{name}"
+    configs = {TAKES_LETTERS: "true", "cleanup.policy": "compact"} if obstacle == "compacted topic" else {}
+    client.admin.create_topic(theirs, configs=configs)
+    with client.queue(name, group=group) as queue:
+        next_job(queue).reject()
+        wait_until_finished(client, group)
+        (letter,) = client.admin.dead_letters(group)
+        assert letter.letter_topic.startswith("dlq.") and letter.letter_topic != theirs
+        assert client.admin.redrive(group).sent == {name: 1} and next_job(queue).value == b"a"
+
+
+def test_a_queue_that_reads_its_own_letters_makes_no_further_ones(client):
+    name = jobs(client, [b"a"])
+    with client.queue(name, group=name) as queue:
+        next_job(queue).reject()
+        wait_until_finished(client, name)
+    with client.queue(f"dlq.{name}", group=name) as queue:
+        next_job(queue).reject().result(PATIENCE_S)
+        wait_until_finished(client, name)
+    assert len(client.admin.dead_letters(name)) == 1
+
+
+@pytest.mark.parametrize("safe", [{}, {"safe": True}])
+def test_beside_an_older_node_a_worker_sets_its_queue_up(client, needs_setup, safe):
+    name = jobs(client, [b"a"])
+    with client.queue(name, group=name, **safe) as queue:
+        next_job(queue).accept()
+    assert own_settings(client, name) == {
+        "share.auto.offset.reset": "earliest",
+        "share.isolation.level": "read_committed",
+        "errors.deadletterqueue.topic.name": f"dlq.{name}",
+        RETRY_DELAY: "10000",
+    } | ({COPY: "true"} if safe else {})
+
+
+def test_first_workers_set_a_queue_up_together_and_keep_its_own_settings(client, needs_setup):
     name = jobs(client, [b"a", b"b", b"c"])
     own = {RETRY_DELAY: "0", "errors.deadletterqueue.topic.name": f"dlq.own-{name}"}
     client.admin.alter_queue(name, set_values=own)
@@ -105,7 +153,7 @@ def test_each_name_of_a_queue_gets_its_own_valid_topic(client: logeion.Client) -
     ("configs", "repair"),
     [({}, f"{TAKES_LETTERS}=true"), ({TAKES_LETTERS: "true", "cleanup.policy": "compact"}, "cleanup.policy=delete")],
 )
-def test_a_topic_that_cannot_keep_letters_is_refused(client, configs, repair):
+def test_a_topic_that_cannot_keep_letters_is_refused(client, needs_setup, configs, repair):
     name = jobs(client, [b"a"])
     client.admin.create_topic(f"dlq.{name}", configs=configs)
     with client.queue(name, group=name) as queue, pytest.raises(logeion.ConfigError, match=repair):
@@ -141,8 +189,8 @@ def test_a_run_to_the_end_raises_for_an_undecodable_job_but_not_for_one_that_is_
             raise logeion.RejectError("no stock")
         done.append(1 / (job.delivery_count - 1))
 
-    def run_to_end():  # without the setup, a retry has no delay
-        with client.queue(logeion.Topic(name, value=int), group=name, until="end", safe=False) as queue:
+    def run_to_end():  # the first retry has no delay
+        with client.queue(logeion.Topic(name, value=int), group=name, until="end") as queue:
             queue.run(work)
 
     run_to_end()
@@ -153,7 +201,7 @@ def test_a_run_to_the_end_raises_for_an_undecodable_job_but_not_for_one_that_is_
         run_to_end()
 
 
-def test_a_worker_that_is_not_safe_takes_the_queue_as_it_is(client):
+def test_a_worker_that_is_not_safe_takes_the_queue_as_it_is(client, needs_setup):
     name = jobs(client, [b"a"])
     with client.queue(name, group=name, safe=False) as queue:
         next_job(queue).accept()
@@ -170,6 +218,7 @@ def test_the_dead_letters_of_old_jobs_are_new_records(client: logeion.Client) ->
     topic = logeion.Topic(name, value=int, on_decode_error=f"dead-letter:{unreadable}")
     with client.queue(topic, group=name) as queue:
         next_job(queue).reject()
+    wait_until_finished(client, name)
     assert all(records(client, letters, 1)[0].timestamp_ms >= now_ms for letters in (unreadable, f"dlq.{name}"))
 
 
@@ -261,7 +310,9 @@ with logeion.connect() as client:
 
 
 @pytest.mark.parametrize(("may_describe", "days"), [(True, 90), (False, 7)])
-def test_dead_letters_stay_for_90_days_if_the_default_is_known_to_be_less(client, monkeypatch, may_describe, days):
+def test_dead_letters_stay_for_90_days_if_the_default_is_known_to_be_less(
+    client, needs_setup, monkeypatch, may_describe, days
+):
     if not may_describe:
         monkeypatch.setattr(
             Admin, "broker_configs", AsyncMock(side_effect=logeion.errors.ClusterAuthorizationFailedError)

@@ -83,7 +83,7 @@ def _resource_config_rows(
         case 16:
             return client_metrics_rows(image, name)
         case 32:
-            return group_config_rows(image, name, cluster.config.groups, has_acls=cluster.config.acls.enabled)
+            return group_config_rows(image, name, cluster.config.groups, has_acls=bool(cluster.config.acls.enabled))
     raise _unsupported_resource_error(resource.resource_type)
 
 

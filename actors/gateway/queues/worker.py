@@ -62,7 +62,7 @@ class Worker:
     def _resolve_group_configs(self, rights: Permissions) -> dict[str, str]:
         image, group = self._cluster.image, self.session.group
         own = image.config_overrides("group", group)
-        configs = {**letter_defaults(image, group, has_acls=self._cluster.config.acls.enabled), **own}
+        configs = {**letter_defaults(image, group, has_acls=bool(self._cluster.config.acls.enabled)), **own}
         # Nobody has chosen this topic, so a worker that may not write there is served. Its letters get no copies.
         if TOPIC_KEY not in own and not rights.allows(WRITE, TOPIC, configs[TOPIC_KEY]):
             configs[COPY_KEY] = "false"
