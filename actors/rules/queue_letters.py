@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from logeion.log.config import BROKER_NAMES, LogConfig
 from logeion.wire.letter_topics import (
+    DEAD_LETTER_PREFIX,
     OFFSETS_KEPT,
     POLICY,
     TAKES_LETTERS,
@@ -47,6 +48,12 @@ def topic_to_read_letters(image: MetadataImage, group: str) -> str:
         return own.strip()
     chosen = _choose_default_topic(image, group)
     return default_dead_letter_topic(group) if chosen and image.topic(chosen) is None else chosen
+
+
+def auto_creation_configs(image: MetadataImage, topic: str) -> dict[str, str | None]:
+    """A reader that comes before a queue's first letter must not create a topic that would refuse the letter."""
+    takes_letters = topic.startswith(DEAD_LETTER_PREFIX) and image.features.get(SHARE_VERSION, 0) >= DEAD_LETTERS
+    return {TAKES_LETTERS: "true"} if takes_letters else {}
 
 
 def topic_to_create(image: MetadataImage, group: str, offsets_kept_ms: int) -> tuple[str, dict[str, str]] | None:

@@ -32,8 +32,9 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
     letter's topic refuses the record's size, the letter has no copy, and has ``.omitted``.
 
     A queue's dead letter has the headers ``__dlq.errors.topic``, ``.partition``, ``.offset``, ``.group``,
-    ``.delivery.count``, ``.message``, ``.exception``, ``.reason`` and ``.reason.delivery.count``. It is timestamped
-    when it is written, so it stays for the whole ``retention.ms`` of its topic.
+    ``.delivery.count``, ``.message``, ``.exception``, ``.reason`` and ``.reason.delivery.count``. Without a copy
+    it also has the record's ``.timestamp``. It is timestamped when it is written, so it stays for the whole
+    ``retention.ms`` of its topic.
 
     A reason's text can hold the record's data, so only a dead letter that copies the record has it. The text is left
     out if the dead letter would be too large with it.

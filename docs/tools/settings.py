@@ -41,6 +41,8 @@ AT_RUN_TIME = {
 }
 # The tables have Kafka's defaults. A node puts these in their place.
 OWN_DEFAULTS = {
+    "errors.deadletterqueue.topic.name": "`dlq.<group>`",
+    "errors.deadletterqueue.copy.record.enable": "`true`; `false` with ACLs",
     "logeion.flush": "[`storage.flush`](#storage)",
     "max.connections": "[`limits.connections`](#limits)",
     "max.connections.per.ip": "[`limits.connections_per_address`](#limits)",

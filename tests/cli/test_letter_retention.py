@@ -13,7 +13,7 @@ import pytest
 import logeion
 import logeion.testing
 from logeion.wire.letter_topics import OFFSETS_KEPT, TAKES_LETTERS, choose_letters_retention_ms
-from tests.client.queues import jobs, next_job
+from tests.client.queues import jobs, next_job, wait_until_finished
 from tests.harness import peers
 from tests.harness.tools import ROOT
 
@@ -60,7 +60,8 @@ def make_safe_queue(client, worker=None):
     """Returns the topic of its dead letters."""
     name = jobs(client, [b"a"])
     with (worker or client).queue(name, group=name, safe=True) as queue:
-        next_job(queue)
+        next_job(queue).reject()
+        wait_until_finished(client, name)
     return f"dlq.{name}"
 
 

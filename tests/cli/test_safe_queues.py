@@ -20,11 +20,13 @@ from logeion.client.admin import queue_setup
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.queue_setup import RETRY_DELAY
 from logeion.client.queues import preparation
+from logeion.wire import apis
 from logeion.wire.letter_topics import TAKES_LETTERS, default_dead_letter_topic
 from tests.client.brokers import some_broker
 from tests.client.queues import COPY, LOCK, PATIENCE_S, jobs, lags, next_job, records, wait_until_finished
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
+from tests.harness.wire_client import WireClient
 
 pytestmark = pytest.mark.second_tier
 
@@ -101,6 +103,15 @@ def test_a_queue_that_cannot_have_the_usual_topic_keeps_and_redrives_its_letters
         (letter,) = client.admin.dead_letters(group)
         assert letter.letter_topic.startswith("dlq.") and letter.letter_topic != theirs
         assert client.admin.redrive(group).sent == {name: 1} and next_job(queue).value == b"a"
+
+
+def test_a_reader_that_creates_the_topic_before_the_first_letter_gets_that_letter(client, bootstrap):
+    name = jobs(client, [b"a"])
+    with WireClient(bootstrap) as wire:
+        wire.ask(3, 9, apis.MetadataRequest([apis.MetadataRequestTopic(name=f"dlq.{name}")], True))
+    with client.queue(name, group=name) as queue:
+        next_job(queue).reject()
+        assert records(client, f"dlq.{name}", 1)[0].value == b"a"
 
 
 def test_a_queue_that_reads_its_own_letters_makes_no_further_ones(client):

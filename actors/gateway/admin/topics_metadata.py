@@ -12,6 +12,7 @@ from logeion.wire.codec import encode_response_in_steps
 from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
 from ...rules.offsets_topic import OFFSETS_TOPIC
+from ...rules.queue_letters import auto_creation_configs
 from ...rules.topic_names import INTERNAL_TOPICS, validate_topic_name
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC
 from ...runtime.cluster.cluster_view import ClusterView
@@ -123,7 +124,11 @@ async def _auto_create_topics(connection: Connection, names: list[str]) -> dict[
     try:
         check_request_item_limit(cluster, len(names), "topics")
         await wait_for_eligible_broker(cluster, deadline)
-        message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in iter_yielding(names)])
+        wanted = [
+            m.TopicToCreate(name=name, configs=auto_creation_configs(cluster.image, name))
+            async for name in iter_yielding(names)
+        ]
+        message = m.CreateTopics(topics=wanted)
         reply, _ = await commit_in_chunks(cluster, message, ["topics"], m.TopicsChanged, deadline)
     except errors.KafkaError as error:
         # For a temporary error use the code after which every client asks for metadata again.

@@ -123,3 +123,8 @@ def test_a_count_beyond_a_lowered_limit_gets_one_more_attempt_and_its_letter() -
         world.wait(900_000)
     world.machine.settings = QueueSettings(delivery_limit=5, dead_letter_topic="dlq.g")
     assert work(world, lambda _: False) == ([], [0])
+
+
+def test_a_queue_may_set_attempts_that_outlast_a_day() -> None:
+    own = QueueSettings.from_configs({"share.delivery.count.limit": "140"})
+    assert sum(own.redelivery_delays_ms(count)[0] for count in range(1, 140)) > 24 * HOUR_MS
