@@ -239,6 +239,8 @@ def test_a_failed_record_is_kept_and_told_of(cell, fault, has_end, expected):
     assert {fate for value, fate in fates.items() if int(value) < int(BAD)} == {HANDLED}
     if cell.kind == "run" and fault != "RejectError":
         assert calls.count(BAD) == 3 if has_end else calls.count(BAD) >= 3
+    elif cell.kind == "queue" and fault != "RejectError":
+        assert calls.count(BAD) >= 2, "the first retry comes at once"
     elif (cell.kind, fault) != ("run_consumer", "failed send"):  # it repeats a batch one by one to find the record
         assert calls.count(BAD) == 1
 

@@ -400,7 +400,7 @@ def test_a_send_in_a_task_is_handled_only_if_the_program_asks_that_task(bootstra
 
 @pytest.mark.parametrize("way", ["run", "with", "accept", "thread", "asyncio"])
 def test_a_job_whose_send_fails_is_released_with_that_reason(bootstrap, client, name, small, way):
-    client.admin.alter_queue(name, set_values={"share.delivery.count.limit": "2"})
+    client.admin.alter_queue(name, set_values={"share.retry.delay.ms": "600000"})
     options = {"group": name, "until": "end"}
 
     def handle(job):

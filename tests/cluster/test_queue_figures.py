@@ -153,7 +153,7 @@ def test_dead_letters_that_were_not_written_become_jobs_in_a_queue_without_their
         restore = ("backup", "restore", tmp_path, "-b", node.bootstrap)
         run("backup", "create", tmp_path, name, "-b", node.bootstrap)
         assert "warning" not in run(*restore, f"{name}=held")
-        client.admin.alter_queue(name, unset=[key])
+        client.admin.alter_queue(name, set_values={key: ""})
         assert "gets 1 dead job again" in run(*restore, f"{name}=again")
         found = {
             tp.topic: (backlog.lag, backlog.waiting, backlog.dead)
