@@ -23,9 +23,10 @@ from logeion.wire.letter_topics import (
 
 from ..errors import ConnectError
 from ..net.cluster import Cluster
+from ..net.connection import API_VERSIONS
 from .admin import Admin, ConfigValue
 from .controller import Controller
-from .operations import API_VERSIONS, Operations
+from .operations import Operations
 from .queues import DEAD_LETTER_TOPIC
 
 log: logging.Logger = logging.getLogger("logeion.client")

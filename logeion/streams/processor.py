@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import msgspec
 
-from logeion.client.admin.letter_sources import default_dead_letter_topic
 from logeion.client.arguments import with_argument_checks
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
+from logeion.wire.letter_topics import default_dead_letter_topic
 
 from .draft import Record, Task
 from .history import HistoryOf, Versions
