@@ -232,10 +232,12 @@ class Sync:
                     raise failed[name]
                 if not may_add and not (name in here and rules.is_mirrored_topic(self._name, here[name])):
                     continue
+                if note := rules.format_short_default_note(topic, here.get(name), defaults):
+                    self._add_note(note, name)
                 if name in here:
                     # Only a retention that the mirror is known to have set may become shorter.
                     by_operator = rules.retention_overrides(here[name]) not in ({}, self._memory.retention.get(name))
-                    wanted = self._keep_longer_retention(topic, here[name]) if by_operator else topic
+                    wanted = self._keep_longer_retention(topic, here[name], defaults) if by_operator else topic
                     await self._mark_as_copy(wanted, here[name], defaults)
                     copies[name] = topic
                     await self._grow_and_configure_topic(wanted, here[name], defaults)
@@ -259,9 +261,9 @@ class Sync:
         self._memory.retention = {name: set_ for name, set_ in self._memory.retention.items() if name in topics}
         return copies
 
-    def _keep_longer_retention(self, topic: TopicState, here: TopicState) -> TopicState:
+    def _keep_longer_retention(self, topic: TopicState, here: TopicState, defaults: Mapping[str, str]) -> TopicState:
         self._memory.retention.pop(topic.name, None)
-        kept = rules.longer_retention_settings(topic.settings, here.settings)
+        kept = rules.retention_to_keep(topic, here, defaults)
         for name in kept:
             self._add_note(rules.format_retention_note(name, topic, kept), topic.name)
         return rules.with_settings(topic, kept)

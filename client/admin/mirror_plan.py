@@ -278,13 +278,15 @@ def _retention_warnings(
     found: dict[str, list[str]] = {}
     for name, topic in topics.items():
         if name in here and rules.retention_overrides(here[name]):
-            kept = rules.longer_retention_settings(topic.settings, here[name].settings)
+            kept = rules.retention_to_keep(topic, here[name], defaults)
             texts = [rules.format_retention_note(setting, topic, kept) for setting in kept]
         else:
-            shorter = rules.longer_retention_settings(topic.settings, defaults)
+            shorter = rules.longer_retention_settings(rules.settings_to_mirror(topic, defaults), defaults)
             texts = [
                 f"the source's {setting} replaces this cluster's default, {defaults[setting]}" for setting in shorter
             ]
+        if note := rules.format_short_default_note(topic, here.get(name), defaults):
+            texts.append(note)
         for text in texts:
             found.setdefault(text, []).append(name)
     return [f"{text} ({format_first_names(names)})" for text, names in found.items()]

@@ -15,8 +15,9 @@ from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..permissions import add_missing_permission
 from ..positions import TopicPartition, partitions_by_topic
-from .admin import CREATE_TOPICS, DESCRIBE_CONFIGS, SOURCES, TOPIC_RESOURCE, Admin
+from .admin import CREATE_TOPICS, DESCRIBE_CONFIGS, SOURCES, TOPIC_RESOURCE, Admin, ConfigValue
 from .mirror_rules import TopicState, should_mirror_topic
+from .retention import is_unchosen
 
 START, END = -2, -1
 TOPICS_AT_ONCE = 100
@@ -66,8 +67,10 @@ async def fetch_topic_states(
             if "logeion.flush" in values:  # only Logeion has this setting
                 values = UNLISTED | values
             own = frozenset(config.name for config in result.configs if SOURCES.get(config.config_source) == "topic")
+            rows = (ConfigValue(row.name, row.value, SOURCES.get(row.config_source, "")) for row in result.configs)
+            unchosen = frozenset(row.name for row in rows if is_unchosen(row))
             states[topic.name] = TopicState(
-                topic.name, topic.topic_id, len(topic.partitions), values, own.intersection(values)
+                topic.name, topic.topic_id, len(topic.partitions), values, own.intersection(values), unchosen
             )
     return states, failed
 

@@ -21,6 +21,7 @@ from ..acls import Acl
 from ..consumer.group_offsets import CommittedOffset
 from ..net.metadata import TopicInfo
 from ..positions import TopicPartition
+from .retention import looks_unchosen
 
 SCHEMAS_TOPIC = "_schemas"
 EVERYBODY = "User:*"
@@ -55,13 +56,17 @@ SAFE_SCHEMAS = {"min.insync.replicas": "2", "unclean.leader.election.enable": "f
 
 
 class TopicState(NamedTuple):
-    """A topic of either cluster. ``settings`` has all values, and ``own`` the names of those set on the topic."""
+    """A topic of either cluster. ``settings`` has all values, and ``own`` the names of those set on the topic.
+
+    ``unchosen`` has ``retention.ms`` if nobody has set that, not even for the whole cluster.
+    """
 
     name: str
     topic_id: str
     partitions: int
     settings: Mapping[str, str]
     own: frozenset[str]
+    unchosen: frozenset[str] = frozenset()
 
 
 def should_mirror_topic(definition: MirrorDefinition, topic: TopicInfo) -> bool:
@@ -95,12 +100,14 @@ def topic_conflict_reason(mirror: str, source: TopicState, here: TopicState, *, 
 def settings_to_mirror(source: TopicState, defaults: Mapping[str, str]) -> dict[str, str]:
     """What to set on the copy. ``defaults`` has each setting that this cluster knows.
 
-    A default of the source counts too if ours differs: our shorter retention would delete the copied records.
+    A default of the source counts too if ours differs: our shorter retention would delete the copied records. But a
+    retention that nobody has chosen stays unchosen, and a chosen one stays chosen.
     """
     return {
         name: value
         for name, value in source.settings.items()
-        if name in defaults and not name.startswith(OURS) and (name in source.own or value != defaults[name])
+        if name in defaults and not name.startswith(OURS) and name not in source.unchosen
+        if name in source.own or value != defaults[name] or looks_unchosen(name, value)
     }
 
 
@@ -146,18 +153,46 @@ def longer_retention_settings(source: Mapping[str, str], here: Mapping[str, str]
     return kept
 
 
+def retention_to_keep(source: TopicState, here: TopicState, defaults: Mapping[str, str]) -> dict[str, str]:
+    """``longer_retention_settings`` for a copy with an operator's retention.
+
+    An unchosen retention is not copied, so the copy would get this cluster's default. Its own value gives way only to
+    a longer one.
+    """
+    kept = longer_retention_settings(source.settings, here.settings)
+    for name in source.unchosen & defaults.keys():
+        kept.pop(name, None)
+        if name in here.own and _parse_retention_limit(here.settings[name]) >= _parse_retention_limit(defaults[name]):
+            kept[name] = here.settings[name]
+    return kept
+
+
+def format_short_default_note(source: TopicState, here: TopicState | None, defaults: Mapping[str, str]) -> str:
+    """A warning for a copy without a retention of its own, if this cluster's default is shorter than the source's."""
+    for name in (source.unchosen & defaults.keys()).difference(here.own if here else ()):
+        if _parse_retention_limit(defaults[name]) < _parse_retention_limit(source.settings[name]):
+            return (
+                f"this cluster's default {name}={defaults[name]} deletes records that the source keeps; "
+                f"set {name} on the copy to keep them"
+            )
+    return ""
+
+
 def _parse_retention_limit(value: str) -> float:
     return math.inf if int(value) < 0 else int(value)
 
 
 def with_settings(topic: TopicState, values: Mapping[str, str]) -> TopicState:
     """The topic as if these were set on it."""
-    return topic._replace(settings={**topic.settings, **values}, own=topic.own.union(values))
+    own, unchosen = topic.own.union(values), topic.unchosen.difference(values)
+    return topic._replace(settings={**topic.settings, **values}, own=own, unchosen=unchosen)
 
 
 def format_retention_note(name: str, source: TopicState, kept: Mapping[str, str]) -> str:
     """Says that one value of ``longer_retention_settings`` stays."""
     ours = f"{name}={kept[name]}" if kept[name] else f"an empty {name}"
+    if name in source.unchosen:
+        return f"the copy keeps {ours}, because the source has no retention of its own"
     text = f"the copy has {ours}, because the source's {name}={source.settings[name]} would delete more"
     if name == POLICY and kept[name] == "delete":
         text += "; its first copy can miss tombstones if it takes longer than delete.retention.ms"

@@ -46,7 +46,7 @@ async def fetch_topic_sizes(cluster: Cluster, topics: Sequence[TopicInfo], withi
                 starts = await _fetch_offsets(cluster, node, led[node], EARLIEST)
                 ends = await _fetch_offsets(cluster, node, led[node], LATEST)
                 records.update({where: ends[where] - starts[where] for where in starts.keys() & ends.keys()})
-                sizes.update(await _fetch_partition_sizes(cluster, node, led[node]))
+                sizes.update(await fetch_partition_sizes(cluster, node, led[node]))
 
     await asyncio.gather(*map(query_leader, led))
     return {
@@ -67,7 +67,8 @@ async def _fetch_offsets(cluster: Cluster, node: int, led: Mapping[str, list[int
     return {where: entry.offset for where, entry in answer.items() if not entry.error_code}
 
 
-async def _fetch_partition_sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> Figures:
+async def fetch_partition_sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> Figures:
+    """The bytes of these partitions on this broker. Empty without the Describe permission on the cluster."""
     request = DescribeLogDirsRequest(topics=[DescribableLogDirTopic(topic=t, partitions=p) for t, p in led.items()])
     answer = cast(DescribeLogDirsResponse, await cluster.call(DESCRIBE_LOG_DIRS, request, node=node))
     return {

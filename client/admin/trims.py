@@ -54,20 +54,22 @@ async def predict_trim_effects(cluster: Cluster, plan: Cuts, within_s: float) ->
     with suppress(LogeionError, TimeoutError):
         async with clock.timeout(within_s):
             await cluster.refresh(list(partitions_by_topic(cuts)))
-            freed = await _count_freed_bytes(cluster, cuts)
+            sizes = await fetch_freed_bytes(cluster, cuts)
+            freed = sum(sizes) if len(sizes) == len(cuts) else None
             all_groups = await _count_unread_records(cluster, cuts, unread)
     groups = sorted(unread, key=lambda listed: (listed.idle, -unread[listed], listed.group))
     return TrimEffects(freed, {listed.group: unread[listed] for listed in groups}, all_groups)
 
 
-async def _count_freed_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
+async def fetch_freed_bytes(cluster: Cluster, cuts: Cuts) -> list[int]:
+    """The bytes that each cut frees, as far as the leaders tell them."""
     leaders = {where: cluster.metadata.leader_id(*where) for where in cuts}
     sizes: list[int] = []
 
     def build_partition_request(where: TopicPartition) -> apis.ListOffsetsPartition:
         return apis.ListOffsetsPartition(where.partition, timestamp=EARLIEST, trim_offset=cuts[where].offset)
 
-    async def fetch_freed_bytes(node: int) -> None:
+    async def ask_leader(node: int) -> None:
         topics = [
             apis.ListOffsetsTopic(name, [build_partition_request(TopicPartition(name, index)) for index in indexes])
             for name, indexes in partitions_by_topic(where for where in cuts if leaders[where] == node).items()
@@ -77,8 +79,8 @@ async def _count_freed_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
             for topic in cast(apis.ListOffsetsResponse, answer).topics:
                 sizes.extend(row.freed_bytes for row in topic.partitions if row.freed_bytes >= 0)
 
-    await asyncio.gather(*map(fetch_freed_bytes, set(leaders.values())))
-    return sum(sizes) if len(sizes) == len(cuts) else None
+    await asyncio.gather(*map(ask_leader, set(leaders.values())))
+    return sizes
 
 
 async def _count_unread_records(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing, int]) -> bool:

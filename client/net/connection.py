@@ -96,6 +96,7 @@ class Connection(asyncio.BufferedProtocol):
         self.client_id = client_id
         self.closed: bool = False
         self.versions: dict[int, int] = {}
+        self.keeps_old_records: bool = False
         self._takes_ids: set[int] = set()  # the APIs in which the broker identifies topics by id, too
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
@@ -556,6 +557,7 @@ class Connection(asyncio.BufferedProtocol):
                 self.versions[ours.key] = newest
             if ours.key in LAST_BY_NAME and theirs.min_version <= LAST_BY_NAME[ours.key] + 1 <= theirs.max_version:
                 self._takes_ids.add(ours.key)
+        self.keeps_old_records = spoken.keeps_old_records
         features = [key.name for key in spoken.supported_features] + [key.name for key in spoken.finalized_features]
         if MIRROR_VERSION in features:
             self.versions.update({key: 0 for key in APIS if key >= OWN_KEYS_FROM})

@@ -172,7 +172,7 @@ def test_old_records_get_a_warning_if_retention_will_delete_them(here, run):
     source = new_topic(here, 1, configs={"retention.ms": "-1"})
     fill(here, source, [-(10**10)])
     _, err = run("topic", "copy", source, f"{source}-2", "-c", "retention.ms=604800000")
-    assert "keeps records for 7 d, and some are older" in err
+    assert "than its retention (7 days, 0:00:00), so" in err
     assert run("topic", "copy", source, f"{source}-3")[1] == f"created topic {source}-3 with 1 partition\n"
     assert [record.timestamp for record in records(here, f"{source}-3")] == [NOW_MS - 10**10]
 

@@ -178,10 +178,15 @@ def photograph_forms(page: Page, broker: SecuredBroker, out: Path) -> None:
         shoot(f"form-{button.partition(':')[0].lower().replace(' ', '-')}", "phone")
     submit(page)
     shoot("form-refused", "dark")
+    visit(page, TOPIC)
+    click(page, "Change: retention.ms")
+    fill(page, {"Value": "1"})
+    submit(page)
+    shoot("form-deletes", "phone")
 
 
 def furnish(broker: SecuredBroker) -> None:
-    broker.topic(3, name="orders", configs={"retention.ms": "86400000"})
+    broker.topic(3, name="orders", configs={"segment.ms": "86400000"})
     for number in range(30):
         order = {"id": 2**60 + number, "customer": {"id": number % 7, "name": "Zoë"}, "items": ["teapot"]}
         broker.produce("orders", json.dumps(order), f"customer-{number % 7}", headers=[("source", b"shop")])

@@ -148,8 +148,12 @@ def test_a_topic_from_its_creation_to_its_end(users: Users, http: httpx.Client) 
     post(http, "topic/create", name="life", partitions=2, replicas=1, settings={"retention.ms": "5000000"})
     post(http, "topic/create", 409, name="life")
     assert setting("retention.ms") == ("5000000", "topic", "604800000")
-    post(http, "topic/configure", 428, name="life", unset=["retention.ms"])
-    post(http, "topic/configure", name="life", unset=["retention.ms"], confirm="life")
+    users.nodes.produce("life", "a job")
+    assert (
+        "loses the records at 1" in post(http, "topic/configure", 428, name="life", set={"retention.ms": "0"})["error"]
+    )
+    post(http, "topic/configure", name="life", unset=["retention.ms"])
+    assert http.get("/api/topic/settings?name=life").json()["retention"]["is_minimum"]
     assert setting("retention.ms") == ("604800000", "default", None)
     assert "segment.ms" in post(http, "topic/configure", 400, name="life", set={"segment.ms": "soon"})["error"]
     post(http, "topic/grow", 400, name="life", partitions=1)

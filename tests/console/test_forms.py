@@ -214,7 +214,7 @@ ACTS = {
         lambda shop, name: shop.partitions(name) == 2 and shop.setting(name, "cleanup.policy"), "compact,delete",
     ),
     "configure": Act(
-        Shop.topic, TOPIC, "Change: retention.ms", {"Value": "86400000", **CONFIRM},
+        Shop.topic, TOPIC, "Change: retention.ms", {"Value": "86400000"},
         lambda shop, name: shop.setting(name, "retention.ms"), "86400000",
     ),
     "inherit": Act(
@@ -414,6 +414,22 @@ def test_the_forms_show_the_nodes_warnings(shop: Shop, editor: Page) -> None:
     expect(editor.locator(".preview td")).to_have_text(["shop-warned", "1", f"Warning: {MARKUP}", "–"])
     submit(editor)
     expect(editor.locator("#done")).to_have_text("Sent 1 job.")
+
+
+def test_a_setting_that_deletes_records_needs_the_name_of_the_topic(shop: Shop, editor: Page) -> None:
+    shop.topic("shop-short")
+    visit(editor, "topic?name=shop-short")
+    expect(editor.locator(".pager", has_text="Retention: at least 7 days")).to_be_visible()
+    click(editor, "Change: retention.ms")
+    fill(editor, {"Value": "1"})
+    submit(editor)
+    expect(editor.locator("dialog .notice.warn")).to_contain_text("offsets, which are older than 1 millisecond.")
+    expect(control(editor, "Delete records")).to_be_disabled()
+    assert shop.setting("shop-short", "retention.ms") == "604800000"
+    fill(editor, {"Type shop-short to confirm": "shop-short"})
+    submit(editor)
+    expect(editor.locator("#done")).to_have_text("Changed retention.ms of shop-short.")
+    assert shop.setting("shop-short", "retention.ms") == "1"
 
 
 def test_a_preview_follows_the_fields_and_changes_nothing(shop: Shop, editor: Page) -> None:

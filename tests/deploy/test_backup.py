@@ -110,7 +110,7 @@ def test_records_and_settings_come_back_although_the_settings_forbid_such_record
     assert records(case.bootstrap, case.copy) == records(case.bootstrap, case.name)
     until(lambda: case.admin.topic_configs(case.copy) == case.admin.topic_configs(case.name), 10)
     case.copy += "2"
-    assert "retention will delete" in case.restore("-c", "retention.ms=100000")
+    assert "older than 100 seconds" in case.restore("-c", "retention.ms=100000", code=2)
 
 
 @pytest.mark.parametrize("offsets", ["the same", "new"])
@@ -503,3 +503,16 @@ def test_a_secured_cluster_comes_back_in_a_new_cluster(tmp_path: Path, kafka_boo
     before, after = archive.read_manifest(saved), archive.read_manifest(again)
     assert after.shared == archive.Shared(settings, acls, before.shared.quotas, before.shared.users[:1])
     assert after.topics[0].settings == kept
+
+
+def test_only_a_backup_of_named_topics_passes_over_hidden_groups(tmp_path: Path) -> None:
+    with secured_broker() as node, connect(**node.admin) as client:
+        ada = profile(node, node.user("ada"))
+        client.producer().send("t", b"value").result()
+        client.admin.commit_group_offsets("hidden", {TopicPartition("t", 0): 1})
+        client.admin.create_acls([Acl("ada", "all", "topic", "*")])
+        run("backup", "create", tmp_path / "named", "t", *ada)
+        assert archive.read_manifest(tmp_path / "named").topics[0].offsets == []
+        run("backup", "create", tmp_path / "whole", *ada, code=6)
+        client.admin.create_acls([Acl("ada", "all", "cluster")])
+        assert "hidden" in run("backup", "create", tmp_path / "again", *ada, code=6)

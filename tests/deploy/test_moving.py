@@ -21,7 +21,7 @@ def findings_of_copies(bootstrap):
     return [finding for finding in run_checks(None, bootstrap, 60) if finding.check == "copies"]
 
 
-def test_a_restore_says_that_it_keeps_one_copy_and_its_cure_works(tmp_path, monkeypatch):
+def test_a_restore_gives_the_default_copies_and_the_cure_for_fewer_works(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     create, restore = re.findall(r"`logeion (backup .*?)`", (ROOT / "docs/operate/setup.md").read_text())
     (tmp_path / "one").mkdir()
@@ -34,16 +34,15 @@ def test_a_restore_says_that_it_keeps_one_copy_and_its_cure_works(tmp_path, monk
         assert "copies" not in run("backup", "restore", "moving", "orders=again", "-b", broker.bootstrap)
     with running_cluster(tmp_path / "three") as cluster:
         at = ("-b", cluster.bootstrap)
-        assert "--replicas 3 would" in run("backup", "restore", "moving", "--dry-run", *at)
-        assert "copies" not in run(*restore.split(), "orders=whole", *at)
+        assert "warning" not in run(*restore.split(), "orders=whole", *at)
+        assert len(cluster.partition("whole-0").replicas) == 3
         assert not findings_of_copies(cluster.bootstrap)
-        said = run("backup", "restore", "moving", *at)
-        assert "has made 2 topics with fewer than 3 copies, where the cluster's default is 3" in said
+        run("backup", "restore", "moving", "--replicas", "1", *at)
         (finding,) = findings_of_copies(cluster.bootstrap)
         assert finding.verdict == "warning" and finding.found.startswith("2 topics with fewer than 3 copies")
-        add, spread = (shlex.split(command) for command in re.findall(r"`logeion (.*?)`", said))
-        run(*add)
+        add, spread = (shlex.split(command) for command in re.findall(r"`logeion (.*?)`", finding.advice))
+        run(*add[:2], *at, *add[2:])
         until(lambda: not json.loads(run("cluster", "reassign", "-o", "json", *at)), 60)
-        run(*spread, "--yes")
+        run(*spread, "--yes", *at)
         assert not findings_of_copies(cluster.bootstrap)
         assert values(cluster.bootstrap, "orders") == [b"first"]

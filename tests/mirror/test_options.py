@@ -109,6 +109,8 @@ def test_a_mirror_excludes_topics_follows_the_start_and_names_a_source_that_is_d
             assert [topic.name for topic in here.admin.topics() if not topic.name.startswith("_")] == ["orders"]
             mirror("alter", "m", "--no-follow-start")
             assert "following its deletions" not in mirror("describe", "m")
+            assert "warning" not in mirror("alter", "m", "--follow-start")
+            mirror("alter", "m", "--no-follow-start")
         until(lambda: ADVICE in errors(), WITHIN_S, errors)
         assert old.bootstrap in errors()
 

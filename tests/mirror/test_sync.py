@@ -430,6 +430,46 @@ def test_the_final_round_reports_a_first_offset_in_a_further_topic(pair: Pair, m
             assert f"group {pair.name} cannot be read" in str(pair.round(final=True).problems)
 
 
+@pytest.mark.parametrize(
+    ("is_chosen", "default_days", "own_days", "wanted_days"),
+    [
+        (False, 7, None, None),
+        (False, 30, None, None),
+        (False, 1, None, None),
+        (True, 7, None, 7),
+        (False, 1, 7, 7),  # an earlier release has set them, and the default would delete more
+        (False, 30, 7, None),
+        (False, 7, 7, 7),
+    ],
+)
+def test_a_retention_stays_chosen_or_unchosen(
+    is_chosen: bool, default_days: int, own_days: int | None, wanted_days: int | None
+) -> None:
+    def days(count: int | None) -> dict[str, str]:
+        return {"retention.ms": str(count * 86_400_000)} if count else {}
+
+    source = mirror_rules.TopicState("t", "", 1, days(7), frozenset(), frozenset(() if is_chosen else days(7)))
+    here = mirror_rules.TopicState("t", "", 1, days(own_days or default_days), frozenset(days(own_days)))
+    kept = mirror_rules.retention_to_keep(source, here, days(default_days)) if own_days else {}
+    assert mirror_rules.settings_to_mirror(mirror_rules.with_settings(source, kept), days(default_days)) == days(
+        wanted_days
+    )
+    assert bool(mirror_rules.format_short_default_note(source, here, days(default_days))) == (
+        (default_days, own_days) == (1, None)
+    )
+
+
+def test_the_source_tells_whether_its_seven_days_are_chosen(pair: Pair) -> None:
+    with broker() as plain:
+        pair.there = Cluster(plain.bootstrap)
+        plain.topic(name=pair.name)
+        pair.round()
+        assert "retention.ms" not in pair.own_settings()
+        run("cluster", "config", "--set", "log.retention.ms=7d", "-b", plain.bootstrap)
+        pair.round()
+        assert pair.own_settings()["retention.ms"] == "604800000"
+
+
 def test_settings_of_other_brokers_cause_no_change() -> None:
     ratio, ours = "min.cleanable.dirty.ratio", "logeion.value.payload.validation"
     theirs = {ratio: "1.0E-4", "message.format.version": "3.0", "remote.storage.enable": "true"}

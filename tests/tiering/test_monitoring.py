@@ -107,7 +107,14 @@ def test_sizes_and_a_failing_store_are_shown_and_the_process_runs_only_while_it_
         assert len(cluster.actors("tiering")) == 2
         rows = json.loads(run("topic", "describe", "t", "-o", "json"))["partitions"]
         assert [(row["start"], row["local_start"], row["remote_bytes"]) for row in rows] == [(0, 1, size)] * 2
-        assert run("topic", "describe", "t").split()[-6:] == ["0", "B", "5.1", "kB", "0", "B"]
+        assert run("topic", "describe", "t").partition("retention:")[0].split()[-6:] == [
+            "0",
+            "B",
+            "5.1",
+            "kB",
+            "0",
+            "B",
+        ]
 
         away = store.rename(tmp_path / "away")
         write()

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 import logeion
 from logeion.cli.backups import backlog
-from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
+from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, USAGE, CliError
 from logeion.cli.tiering import restore
+from logeion.client.admin.retention import is_unchosen
 from logeion.client.positions import TopicPartition
 from logeion.log.formats.txn_index import Ended
 from logeion.tiering import names, objects
@@ -262,9 +263,25 @@ def test_mistakes_are_named_before_any_change(restoring: Callable[..., str], tmp
     assert "has no topic absent" in restoring("absent", code=NOT_FOUND)
     assert "no such topic" in restoring("orders", "--id", "absent", code=NOT_FOUND)
     said = restoring("orders=refused", "-c", "cleanup.policy=compact", "-c", "retention.ms=1", code=1)
-    assert "cannot be tiered" in said and "retention will delete" in said and "unfinished" not in said
+    assert "cannot be tiered" in said and "--yes" not in said and "unfinished" not in said
     assert "tiering.url is not set" in run("tiering", "list", code=1)
     assert "does not exist" in run("tiering", "list", "--url", f"file://{tmp_path}/absent", code=1)
+
+
+def test_a_restore_keeps_an_unchosen_retention_and_asks_about_a_short_one(
+    restoring: Callable[..., str], store: Path, target: Broker
+) -> None:
+    for path in store.rglob(names.MANIFEST):
+        manifest = objects.decode_object(path.read_bytes(), Manifest, str(path))
+        path.write_bytes(objects.encode_object(replace(manifest, source=replace(manifest.source, settings=SETTINGS))))
+    assert "older than 30 days" in restoring("plain=history", "-c", "retention.ms=30d", code=USAGE)
+    assert "retention" not in restoring("plain=history")
+    with logeion.connect(target.bootstrap) as client:
+        assert is_unchosen(next(row for row in client.admin.topic_configs("history") if row.name == "retention.ms"))
+        assert len(records(target.bootstrap, "history")) == 36 - START
+        off = ("topic", "config", "history", "--set", "remote.storage.enable=false,remote.log.delete.on.disable=true")
+        assert "which are only in the store" in run(*off, "-b", target.bootstrap, code=USAGE)
+        client.admin.delete_topic("history")
 
 
 def test_only_an_abort_without_its_marker_gets_a_warning(capsys: pytest.CaptureFixture[str]) -> None:

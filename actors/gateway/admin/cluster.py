@@ -10,6 +10,7 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, NOT_ASKED
+from ...storage.oldest_first import bytes_over_half
 from ..core.brokers import advertised_controller_id, broker_endpoints
 from ..core.lane_errors import check_reply_type
 from ..core.pace import iter_yielding, sort_in_steps
@@ -117,6 +118,9 @@ async def describe_log_dirs(
         usable_bytes=disk.f_bavail * disk.f_frsize,
         is_cordoned=image.is_cordoned(cluster.node),
     )
+    if request.include_room:
+        used, free = (disk.f_blocks - disk.f_bfree) * disk.f_frsize, result.usable_bytes
+        result.room_bytes = max(-bytes_over_half(used, free), 0)
     return apis.DescribeLogDirsResponse(results=[result])
 
 

@@ -74,6 +74,7 @@ def build_versions_response(
     keys = frozenset(key for key in apis.APIS if key in served)
     response = apis.ApiVersionsResponse(api_keys=list(advertised_api_versions(keys)))
     own = request.client_software_name == OURS
+    response.keeps_old_records = own
     if features.finalised:
         response.finalized_features_epoch = features.epoch
         response.finalized_features = [

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Any, cast
 
 from logeion.client.admin.access import result_or_raise
-from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, TOPIC_RESOURCE, Admin
+from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, TOPIC_RESOURCE, Admin, ConfigValue
+from logeion.client.admin.deletions import predict_topic_deletions
+from logeion.client.admin.retention import resolve_retention
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
 from logeion.wire import apis
@@ -14,14 +16,6 @@ from ...settings.resources import TOPIC, format_setting_change
 from ..monitor.queries import Query
 from .kafka import Destroying, Kafka, Name, Partition, Value
 
-# A change of these settings can delete records.
-DESTROYING = (
-    "cleanup.policy",
-    "remote.log.delete.on.disable",
-    "remote.storage.enable",
-    "retention.bytes",
-    "retention.ms",
-)
 _SOURCES = {1: "topic", 2: "node (dynamic)", 3: "cluster", 4: "node", 5: "default"}
 
 
@@ -47,8 +41,15 @@ class Changes(Destroying, frozen=True, kw_only=True):
 async def get_topic_settings(kafka: Kafka, call: Call) -> object:
     """``/api/topic/settings``."""
     name = call.parse_query(OfTopic).name
-    rows = await kafka.run_query(call, lambda cluster: _describe_configs(cluster, TOPIC_RESOURCE, name, None))
-    return {"rows": rows, "destroying": DESTROYING}
+
+    async def describe_topic(cluster: Cluster) -> object:
+        rows = await _describe_configs(cluster, TOPIC_RESOURCE, name, None)
+        retention = await resolve_retention(
+            cluster, (ConfigValue(row["name"], row["value"], row["source"]) for row in rows)
+        )
+        return {"rows": rows, "retention": retention.to_json_fields()}
+
+    return await kafka.run_query(call, describe_topic)
 
 
 async def get_node_settings(kafka: Kafka, call: Call) -> object:
@@ -63,7 +64,7 @@ async def get_node_settings(kafka: Kafka, call: Call) -> object:
     }
 
 
-async def _describe_configs(cluster: Cluster, kind: int, name: str, node: int | None) -> list[dict[str, object]]:
+async def _describe_configs(cluster: Cluster, kind: int, name: str, node: int | None) -> list[dict[str, Any]]:
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     request = apis.DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
     answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
@@ -87,8 +88,12 @@ async def alter_topic_settings(kafka: Kafka, call: Call) -> object:
     keys = sorted({*asked.set, *asked.unset})
     if not keys:
         raise HttpError(400, "no setting is named", "send `set` or `unset`")
-    if harmful := [key for key in keys if key in DESTROYING]:
-        asked.check_confirmed(f"a change of {' and '.join(harmful)} can delete records")
+    if asked.confirm != asked.name and (
+        losses := await kafka.run_query(
+            call, lambda cluster: predict_topic_deletions(cluster, asked.name, asked.set, asked.unset)
+        )
+    ):
+        asked.check_confirmed("; ".join(losses))
 
     async def alter_topic(cluster: Cluster) -> None:
         await Admin(cluster).alter_topic(asked.name, set_values=asked.set, unset=asked.unset)

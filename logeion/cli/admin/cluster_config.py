@@ -14,7 +14,9 @@ from logeion.cli.kit.common import (
     connection_options,
     output_option,
     run_with_cluster_client,
+    yes_option,
 )
+from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.hints import format_cli_command
 
 if TYPE_CHECKING:
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 @click.option("--node", type=click.IntRange(min=0), metavar="NODE", help="Only this node.  [default: all nodes]")
 @click.option("--loggers", is_flag=True, help="The log levels of --node, in place of its settings.")
 @settings_options
+@yes_option
 @output_option
 @connection_options
 def config(
@@ -33,6 +36,7 @@ def config(
     loggers: bool,
     changes: tuple[str, ...],
     unset: tuple[str, ...],
+    yes: bool,
     output: str,
     bootstrap: str,
     timeout_s: float,
@@ -40,6 +44,7 @@ def config(
     """Show or change the settings that nodes take while they run.
 
     A node's own value counts before that of all nodes. With --node, the list also has the settings from its start.
+    Asks if the change deletes records of topics now; a script then needs --yes.
     """
     if loggers and node is None:
         raise click.UsageError("--loggers needs --node: each node has its own log levels")
@@ -79,6 +84,14 @@ def config(
 
         return await retry_if_broker_leaves(cluster, lambda: alter_and_fetch_configs(cluster))
 
+    async def predict_deletions(cluster: Cluster) -> list[str]:
+        from logeion.client.admin.deletions import predict_cluster_deletions
+
+        return await predict_cluster_deletions(cluster, node, wanted, keys)
+
+    if (wanted or keys) and not (yes or loggers):
+        losses = run_with_cluster_client(bootstrap, timeout_s, predict_deletions)
+        confirm_deletions(losses, "Change the settings, and delete these records?", yes)
     print_settings(run_with_cluster_client(bootstrap, timeout_s, run_on_live_node), output)
 
 

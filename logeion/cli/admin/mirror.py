@@ -27,6 +27,7 @@ from logeion.cli.kit.common import (
     show_errors_raise_last,
     yes_option,
 )
+from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import parse_byte_rate
@@ -202,20 +203,34 @@ def _print_mirror_plan(name: str, plan: Plan, *, dry_run: bool) -> None:
 @click.option("--from", "origin", metavar="ADDRESS|PROFILE", help=FROM_HELP)
 @_throttle
 @click.option("--follow-start/--no-follow-start", default=None, help=FOLLOW_START_HELP)
+@yes_option
 @connection_options
 def alter(
-    name: str, origin: str | None, throttle: str | None, follow_start: bool | None, bootstrap: str, timeout_s: float
+    name: str,
+    origin: str | None,
+    throttle: str | None,
+    follow_start: bool | None,
+    yes: bool,
+    bootstrap: str,
+    timeout_s: float,
 ) -> None:
-    """Change a mirror's limit, whether deletions follow, or the address and credentials of its source."""
+    """Change a mirror's limit, whether deletions follow, or the address and credentials of its source.
+
+    --follow-start asks if the copies have records that the source has deleted; a script then needs --yes.
+    """
     from msgspec.structs import replace
 
     from logeion.client.admin.admin import Admin
+    from logeion.client.admin.deletions import predict_mirror_deletions
 
     if origin is None and throttle is None and follow_start is None:
         raise click.UsageError("nothing to change: add --from, --throttle or --follow-start")
     source, secrets = (None, None) if origin is None else _parse_source_option(origin)
     rate = _parse_throttle(throttle)
     print_target_cluster()
+    if follow_start and not yes:
+        losses = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: predict_mirror_deletions(cluster, name))
+        confirm_deletions(losses, f"Change {name}, and delete these records?", yes)
 
     async def alter_mirror(cluster: Cluster) -> None:
         admin = Admin(cluster)

@@ -28,12 +28,14 @@ from logeion.cli.kit.common import (
     show_errors_raise_last,
     yes_option,
 )
+from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue
     from logeion.client.admin.operations import PartitionState
+    from logeion.client.admin.retention import Retention
     from logeion.client.admin.sizes import TopicSize
     from logeion.client.net.cluster import Cluster
     from logeion.client.net.metadata import TopicInfo
@@ -195,9 +197,10 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show the partitions of topic NAME, and its findings. An eligible replica may lead although it is not in sync.
+    """Show the partitions of topic NAME, its retention and its findings.
 
-    A stalled partition takes no records, because its leader's disk is full, fails or hangs.
+    An eligible replica may lead although it is not in sync. A stalled partition takes no records, because its leader's
+    disk is full, fails or hangs.
 
     A tiered topic also shows the offsets and sizes of both tiers, to a user who may describe the cluster.
     """
@@ -210,12 +213,13 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 
     async def fetch_topic_details(
         cluster: Cluster,
-    ) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
+    ) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int], Retention | None]:
         import asyncio
 
         from logeion.cli.kit.names import require_topic
         from logeion.client.admin.operations import Operations
         from logeion.client.admin.probe import find_unwritable_partitions
+        from logeion.client.admin.retention import fetch_retention
         from logeion.client.admin.tiers import describe_tiers
         from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
         from logeion.errors import LogeionError
@@ -245,14 +249,17 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                         (row.partition, row) for row in (await describe_tiers(cluster, leader, name)).partitions
                     )
 
-        await asyncio.gather(
+        retention, *_ = await asyncio.gather(
+            fetch_retention(cluster, name),
             *map(
                 fetch_leader_partition_details, {partition.leader for partition in partitions if partition.leader >= 0}
-            )
+            ),
         )
-        return info, partitions, least, starts, ends
+        return info, partitions, least, starts, ends, retention
 
-    info, partitions, least, starts, ends = run_with_cluster_client(bootstrap, timeout_s, fetch_topic_details)
+    info, partitions, least, starts, ends, retention = run_with_cluster_client(
+        bootstrap, timeout_s, fetch_topic_details
+    )
     attention = fetch_attention_briefly(bootstrap, timeout_s, subject="topic", name=name)
     columns = TIER_COLUMNS if tiers else {}
 
@@ -263,6 +270,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     if output == "json":
         described = _topic_to_dict(info)
         described["min_in_sync"] = least
+        described["retention"] = retention and retention.to_json_fields()
         described["partitions"] = [
             {
                 "partition": partition.partition,
@@ -302,6 +310,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             for partition in partitions
         ],
     )
+    if retention:
+        print_out(f"\nretention: {retention.describe()}")
     print_findings(*attention)
     if stalled:
         print_err(
@@ -325,13 +335,31 @@ def _partition_health(partition: PartitionState, least: int, stalled: set[int], 
 @topic.command()
 @click.argument("name")
 @settings_options
+@yes_option
 @output_option
 @connection_options
 def config(
-    name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
+    name: str,
+    changes: tuple[str, ...],
+    unset: tuple[str, ...],
+    yes: bool,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
 ) -> None:
-    """Show or change the settings of topic NAME."""
+    """Show or change the settings of topic NAME. Asks if the change deletes records now; a script then needs --yes."""
     wanted, keys = parse_setting_changes(changes, unset)
+
+    async def predict_deletions(cluster: Cluster) -> list[str]:
+        from logeion.cli.kit.names import require_topic
+        from logeion.client.admin.deletions import predict_topic_deletions
+
+        await require_topic(cluster, name)
+        return await predict_topic_deletions(cluster, name, wanted, keys)
+
+    if (wanted or keys) and not yes:
+        losses = run_with_cluster_client(bootstrap, timeout_s, predict_deletions)
+        confirm_deletions(losses, f"Change {name}, and delete these records?", yes)
 
     async def alter_and_fetch_configs(cluster: Cluster) -> list[ConfigValue]:
         from logeion.cli.kit.names import require_topic

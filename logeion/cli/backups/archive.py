@@ -68,7 +68,10 @@ class SavedProgress(msgspec.Struct, frozen=True):
 
 
 class SavedTopic(msgspec.Struct, frozen=True):
-    """``settings`` are the topic's own. ``inherited`` are its cluster's defaults that decide which records stay."""
+    """``settings`` are the topic's own. ``inherited`` are its cluster's defaults that decide which records stay.
+
+    An inherited ``retention.ms`` of seven days is unchosen. If the cluster had chosen them, they are in ``settings``.
+    """
 
     number: int
     name: str

@@ -19,7 +19,9 @@ from logeion.cli.kit.common import (
     print_target_cluster,
     run_with_cluster_client,
     translate_file_errors,
+    yes_option,
 )
+from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.names import expand_topic_patterns, require_topic
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
@@ -97,7 +99,12 @@ def verify(folder: Path) -> None:
 @backup.command()
 @_folder
 @click.argument("topics", nargs=-1, metavar="[TOPIC[=NEW_NAME]]...")
-@click.option("-r", "--replicas", type=click.IntRange(1, 32767), help="Copies of each partition.  [default: as saved]")
+@click.option(
+    "-r",
+    "--replicas",
+    type=click.IntRange(1, 32767),
+    help="Copies of each partition.  [default: as saved, and at least the cluster's default]",
+)
 @click.option(
     "-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting for all restored topics."
 )
@@ -111,6 +118,7 @@ def verify(folder: Path) -> None:
     help="A file with a line NAME=PASSWORD for each user.",
 )
 @click.option("--dry-run", is_flag=True, help="Only check the backup and the cluster.")
+@yes_option
 @connection_options
 def restore(
     folder: Path,
@@ -120,6 +128,7 @@ def restore(
     skip: tuple[str, ...],
     passwords: Path | None,
     dry_run: bool,
+    yes: bool,
     bootstrap: str,
     timeout_s: float,
 ) -> None:
@@ -128,15 +137,15 @@ def restore(
     The topics must not exist. Records keep their offsets if the cluster allows that, and are otherwise numbered from 0.
     Each group goes on with the record that was its next. --timeout counts for each request.
 
-    An inherited setting becomes the topic's own where this cluster has another default.
+    An inherited setting becomes the topic's own where this cluster has another default, but a retention that nobody
+    has chosen stays unchosen. Asks if restored records would be deleted at once; a script then needs --yes.
     """
     from msgspec.structs import replace
 
     from logeion.cli.backups import archive, contents
     from logeion.cli.backups.processors import Processors
-    from logeion.cli.backups.restore import Restore, existing_topic_names
+    from logeion.cli.backups.restore import Restore, existing_topic_names, with_enough_replicas
     from logeion.cli.backups.shared import find_missing_users
-    from logeion.cli.kit.copies import find_too_few_copies
     from logeion.client.admin.admin import Admin
 
     print_target_cluster()
@@ -160,17 +169,19 @@ def restore(
             for topic in chosen
             if topic.name not in there
         ]
+        wanted = wanted if replicas else await with_enough_replicas(cluster, wanted)
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
         job = Restore(cluster, folder, wanted, shared, processors)
         await job.check_preconditions()
         users = [user for user in await find_missing_users(Admin(cluster), shared) if user.name in known]
-        few = await find_too_few_copies(cluster, {topic.name: topic.replicas for topic in wanted})
-        if few is not None:
-            print_err(f"warning: the restore makes {few.found}; --replicas {few.wanted} would make enough")
+        compacted = {
+            topic.number
+            for topic in chosen
+            if "compact" in (topic.inherited | topic.settings).get("cleanup.policy", "")
+        }
+        confirm_deletions(await job.predict_deletions(compacted), "Restore nevertheless?", yes or dry_run)
         if not dry_run:
             await job.run(known, largest)
-            if few is not None:
-                print_err(f"warning: the restore has made {few.found}; {few.cure}")
         print_out(
             f"{'would restore' if dry_run else 'restored'} "
             f"{_format_summary(wanted, replace(shared, users=users), 'user')}"

@@ -7,7 +7,7 @@ although all checksums are right.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 
 from logeion.cli.kit.common import CliError
@@ -37,6 +37,13 @@ def decode_batches(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[
                 for offset, record in enumerate(records, header.base_offset):
                     record.offset = offset
             yield header, [record for record in records if record.offset >= saved.start], ""
+
+
+def first_timestamps(folder: Path, topic: archive.SavedTopic) -> Iterator[int]:
+    """The timestamp of the first record of each partition that has one."""
+    for index, saved in enumerate(topic.partitions):
+        batches = decode_batches(archive.records_file_path(folder, topic.number, index), saved)
+        yield from islice((record.timestamp for _, records, _ in batches for record in records), 1)
 
 
 def verify_records(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bool = False) -> dict[str, int]:

@@ -22,6 +22,7 @@ from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.queues import SHARE
+from logeion.client.admin.retention import is_unchosen, looks_unchosen
 from logeion.client.consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
@@ -179,7 +180,8 @@ async def _build_saved_topic(cluster: Cluster, number: int, topic: TopicInfo, re
     for config in configs:
         if config.value is None or shared.THROTTLE in config.name:
             continue
-        if config.source == "topic":
+        # Among the inherited settings, seven days stand for a retention that nobody has chosen.
+        if config.source == "topic" or (looks_unchosen(config.name, config.value) and not is_unchosen(config)):
             own[config.name] = config.value
         elif config.name in INHERITED or (tiered and config.name in LOCAL_RETENTION):
             inherited[config.name] = config.value

@@ -61,7 +61,6 @@ class Refill:
         self._moved: dict[int, int] = {}
         self.count: int = 0
         self.end: int = 0
-        self.first_timestamp: int = -1
 
     @property
     def is_renumbered(self) -> bool:
@@ -95,8 +94,6 @@ class Refill:
     def _count_and_map_offset(self, record: Record) -> None:
         while self._marks and self._marks[-1] <= record.offset:
             self._moved[self._marks.pop()] = self.count
-        if not self.count:
-            self.first_timestamp = record.timestamp
         self.count += 1
 
     async def copy_keeping_offsets(

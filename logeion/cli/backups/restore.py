@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import cast
+
+from msgspec.structs import replace
 
 from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
-from logeion.cli.kit.common import NOT_AUTHORISED, CliError, format_count
+from logeion.cli.kit.common import CliError, format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err, print_out
-from logeion.client.admin.access import result_or_raise
-from logeion.client.admin.admin import CREATE_TOPICS, Admin
+from logeion.client.admin.admin import BROKER_RESOURCE, Admin, ConfigValue
 from logeion.client.admin.copies import supports_record_copy, wait_for_mark_removal
+from logeion.client.admin.retention import AGE, looks_unchosen, resolve_retention
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import name_permission_on_denial
 from logeion.client.positions import TopicPartition
-from logeion.log.config import TIERED, VALIDATION_CONFIGS, is_true
-from logeion.wire import apis
+from logeion.log.config import BROKER_NAMES, TIERED, VALIDATION_CONFIGS, is_true
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import (
     ClusterAuthorizationFailedError,
@@ -33,14 +31,17 @@ from logeion.wire.errors import (
     TopicAlreadyExistsError,
 )
 
-from . import archive, queues, shared
+from . import archive, contents, queues, shared
 from .archive import SavedTopic, Shared
 from .backlog import UPLOADING, Backlog
+from .due import Arriving, predict_restore_deletions
 from .processors import Processors
 from .refill import Refill, init_producer_id
 from .source import END, SourceCluster
+from .trial import try_topic_creation
 
 BATCH_BYTES = 512 * 1024
+MORE_NODES = "start more nodes, or add --replicas N"
 # The settings of a topic while it is filled. Its records may be older than the rules that the topic has today.
 FILLING = {
     "cleanup.policy": "delete",
@@ -66,6 +67,19 @@ async def existing_topic_names(cluster: Cluster, topics: list[SavedTopic]) -> se
     return names
 
 
+async def with_enough_replicas(cluster: Cluster, topics: list[SavedTopic]) -> list[SavedTopic]:
+    """The topics, of which those with fewer copies than a new topic leave their number to the cluster (-1)."""
+    if not topics:
+        return []
+    try:
+        default, _ = await try_topic_creation(cluster, topics[0].name, 1, -1, {})
+    except InvalidReplicationFactorError as error:
+        raise CliError(f"this cluster cannot give a topic its default number of copies: {error}", MORE_NODES) from error
+    except TopicAlreadyExistsError:
+        return topics  # ``check_preconditions`` refuses that
+    return [replace(topic, replicas=-1) if topic.replicas < default else topic for topic in topics]
+
+
 class Restore:
     """``topics`` and ``of_cluster`` are what the cluster shall get, with the names and settings that it shall have."""
 
@@ -88,9 +102,7 @@ class Restore:
                     hint = "if the backup is of this registry, add --skip existing; else restore into an empty cluster"
                 raise CliError(f"the topic {topic.name} exists, and a restore overwrites nothing", hint) from error
             except InvalidReplicationFactorError as error:
-                raise CliError(
-                    f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
-                ) from error
+                raise CliError(f"{topic.name} needs {topic.replicas} nodes", MORE_NODES) from error
             except InvalidConfigError as error:
                 if not is_true(topic.settings.get(TIERED)):
                     raise
@@ -108,6 +120,32 @@ class Restore:
             self._cluster, {saved.group for topic in self._topics for saved in topic.queues}, groups
         )
         await shared.check_restorable(self._admin, self._shared)
+
+    async def predict_deletions(self, compacted: Collection[int]) -> list[str]:
+        """A sentence for each topic that would lose records as soon as it is restored.
+
+        ``compacted`` has the numbers of the topics that were compacted in the saved cluster.
+        """
+        saved = next((each.values for each in self._shared.settings if each.kind == BROKER_RESOURCE), {})
+        # The cluster's saved settings are restored before the topics.
+        coming = {BROKER_NAMES[key]: value for key, value in saved.items() if key in BROKER_NAMES}
+        restored = []
+        for topic in self._topics:
+            own, _ = await self._resolve_topic_settings(topic)
+            replicas, settings = await try_topic_creation(self._cluster, topic.name, 1, topic.replicas, own)
+            if AGE in coming and AGE not in own and looks_unchosen(AGE, topic.inherited.get(AGE)):
+                settings[AGE] = ConfigValue(AGE, coming[AGE], "brokers (dynamic)")
+            restored.append(
+                Arriving(
+                    topic.name,
+                    await resolve_retention(self._cluster, settings.values()),
+                    min((at for at in contents.first_timestamps(self._folder, topic) if at >= 0), default=-1),
+                    [partition.size for partition in topic.partitions],
+                    replicas,
+                    was_compacted=topic.number in compacted,
+                )
+            )
+        return await predict_restore_deletions(self._cluster, restored)
 
     async def _can_keep_offsets(self) -> bool:
         needed = f"a Logeion cluster with the feature {MIRROR_VERSION}"
@@ -144,26 +182,19 @@ class Restore:
     async def _resolve_topic_settings(self, topic: SavedTopic) -> tuple[dict[str, str], dict[str, str]]:
         """The restored topic's own settings, and all its settings. Saved defaults that differ become its own."""
         defaults = await self._dry_run_create_topic(topic, {})
-        own = {key: value for key, value in topic.inherited.items() if defaults.get(key, value) != value}
+        own = {
+            key: value
+            for key, value in topic.inherited.items()
+            if defaults.get(key, value) != value and not looks_unchosen(key, value)
+        }
         # An older release saves a mirror's settings like all others.
         own |= {key: value for key, value in topic.settings.items() if key not in (MARK, SOURCE_ID)}
         return own, await self._dry_run_create_topic(topic, own) if own else defaults
 
     async def _dry_run_create_topic(self, topic: SavedTopic, own: Mapping[str, str]) -> dict[str, str]:
         """All settings that the topic would have in this cluster. Creates nothing, but raises what a creation would."""
-        configs = [apis.CreatableTopicConfig(key, value) for key, value in own.items()]
-        wanted = apis.CreatableTopic(topic.name, len(topic.partitions), topic.replicas, configs=configs)
-        request = apis.CreateTopicsRequest([wanted], int(self._cluster.request_timeout_s * 1000), validate_only=True)
-
-        async def send_create_topics() -> dict[str, str]:
-            answer = cast(apis.CreateTopicsResponse, await self._admin.call(CREATE_TOPICS, request))
-            with name_permission_on_denial("CREATE", topic=answer.topics[0].name):
-                return {config.name: config.value or "" for config in result_or_raise(answer.topics[0]).configs or ()}
-
-        settings = await self._cluster.retrying(send_create_topics, what=f"the settings of {topic.name}")
-        if not settings:
-            raise CliError(f"this user may not read the settings of {topic.name}", "use a super user", NOT_AUTHORISED)
-        return settings
+        _, settings = await try_topic_creation(self._cluster, topic.name, len(topic.partitions), topic.replicas, own)
+        return {name: setting.value or "" for name, setting in settings.items()}
 
     async def _restore_topic(self, topic: SavedTopic, largest: int) -> None:
         name = topic.name
@@ -197,7 +228,7 @@ class Restore:
                 "and restore again with --skip existing"
             )
             raise
-        _print_restored_topic(topic, refills, here)
+        _print_restored_topic(topic, refills)
         if self._keeps_offsets:
             await wait_for_mark_removal(self._cluster, RESTORE, [name])
 
@@ -247,15 +278,10 @@ class Restore:
         await for_each_concurrently(offsets, lambda group: self._groups.commit(group, offsets[group], metadata[group]))
 
 
-def _print_restored_topic(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:
+def _print_restored_topic(topic: SavedTopic, refills: list[Refill]) -> None:
     records = format_count(sum(refill.count for refill in refills), "record")
     offsets = "new offsets" if any(refill.is_renumbered for refill in refills) else "the same offsets"
     groups = format_count(len({offset.group for offset in topic.offsets}), "group")
     if topic.queues:
         groups += f", {format_count(len({saved.group for saved in topic.queues}), 'queue')}"
     print_out(f"restored {topic.name}: {records} at {offsets}, {groups}")
-    retention = int(settings["retention.ms"]) if "delete" in settings["cleanup.policy"] else -1
-    if retention >= 0 and any(0 <= refill.first_timestamp < time.time() * 1000 - retention for refill in refills):
-        print_err(
-            f"warning: retention will delete old records of {topic.name}; a restore with -c retention.ms=-1 keeps them"
-        )

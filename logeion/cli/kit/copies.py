@@ -1,4 +1,4 @@
-"""Topics with fewer copies than a new topic gets, as after a restore from a smaller cluster."""
+"""Topics with fewer copies than a new topic gets, as after a cluster has grown."""
 
 from __future__ import annotations
 
@@ -18,11 +18,10 @@ NAMED = 50
 
 
 class TooFewCopies(NamedTuple):
-    """What is found, and the commands that add the copies. ``wanted`` is the number that the cure gives."""
+    """What is found, and the commands that add the copies."""
 
     found: str
     cure: str
-    wanted: int
 
 
 async def find_too_few_copies(cluster: Cluster, copies: Mapping[str, int]) -> TooFewCopies | None:
@@ -47,4 +46,4 @@ async def find_too_few_copies(cluster: Cluster, copies: Mapping[str, int]) -> To
     cure = f"`{add} {topics}` adds copies, and then `{format_cli_command('cluster rebalance')}` spreads them"
     if len(names) > NAMED:
         cure += f"; `{format_cli_command('doctor')}` then names the next {NAMED} topics"
-    return TooFewCopies(found, cure, wanted)
+    return TooFewCopies(found, cure)

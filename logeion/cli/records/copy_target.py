@@ -11,6 +11,7 @@ from logeion.cli.kit.terminal import print_err
 from logeion.cli.records.selected import assign_wanted_ranges
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.admin.admin import Admin
+from logeion.client.admin.retention import is_unchosen
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
@@ -86,7 +87,7 @@ async def _choose_settings(cluster: Cluster, name: str, *, is_same_cluster: bool
         for row in await Admin(cluster).topic_configs(name)
         if row.value is not None
         and row.name not in _NOT_COPIED
-        and (row.source == "topic" or (row.name in _KEEP_RECORDS and not is_same_cluster))
+        and (row.source == "topic" or (row.name in _KEEP_RECORDS and not (is_same_cluster or is_unchosen(row))))
     }
     if not is_same_cluster and "min.insync.replicas" in settings:
         del settings["min.insync.replicas"]

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from logeion.cli.kit.common import CliError, as_cli_error, confirm_or_abort, format_count
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err
-from logeion.cli.kit.units import format_duration
 from logeion.cli.records.copy_receipt import FORMAT, Progress, Receipt
 from logeion.cli.records.copy_target import Side, resolve_ranges
 from logeion.cli.records.selected import Matcher, may_have_schema_id
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.admin.redrive import decode_batch
+from logeion.client.admin.retention import DueRecords
 from logeion.client.consumer.scan import Scan
 from logeion.client.errors import BufferFullError, TransactionError
 from logeion.client.positions import Start, TopicPartition
@@ -51,8 +51,7 @@ class Copy:
         self._commit_at = 0.0
         self._warns_of_schemas = source.cluster_id != target.cluster_id
         settings = target.settings
-        kept_ms = int(settings.get("retention.ms", -1)) if "delete" in settings.get("cleanup.policy", "") else -1
-        self._retention_ms = kept_ms if settings.get("message.timestamp.type") != "LogAppendTime" else -1
+        self._due_records = DueRecords(target.cluster)
         largest = int(settings.get("max.message.bytes", 2**20))
         request = int(target.cluster.settings.get("max_request_size", max(REQUEST_BYTES_MAX, largest + 2**16)))
         self._producer = Producer(
@@ -165,7 +164,7 @@ class Copy:
                 if header.base_offset < start or header.next_offset > end:
                     records = [record for record in records if start <= record.offset < end]
                 if selected := await matcher.select_records(tp, records):
-                    self._warn_once_of_hazards(selected)
+                    await self._warn_once_of_hazards(selected)
                     yield selected
                 offsets[number] = after
                 bar.advance(after - start, f"{self._sent:,} records")
@@ -230,11 +229,11 @@ class Copy:
         self._is_open = self._is_committing = False
         self._committed, self._commit_at = self._sent, time.monotonic() + COMMIT_S
 
-    def _warn_once_of_hazards(self, records: Sequence[Record]) -> None:
+    async def _warn_once_of_hazards(self, records: Sequence[Record]) -> None:
         name = self._target.topic.name
-        if self._retention_ms >= 0 and 0 <= records[0].timestamp < time.time() * 1000 - self._retention_ms:
-            kept, self._retention_ms = format_duration(self._retention_ms / 1000), -1
-            print_err(f"warning: {name} keeps records for {kept}, and some are older; retention.ms=-1 keeps them")
+        age_ms = int(time.time() * 1000) - records[0].timestamp if records[0].timestamp >= 0 else 0
+        if warning := await self._due_records.warning_if_past_retention(name, age_ms):
+            print_err(f"warning: {warning}")
         if self._warns_of_schemas and may_have_schema_id(records):
             self._warns_of_schemas = False
             print_err(

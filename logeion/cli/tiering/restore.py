@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
-import time
 import zlib
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from typing import NamedTuple
 
 from logeion.cli.backups.backlog import UPLOADING, Backlog
+from logeion.cli.backups.due import Arriving, predict_restore_deletions
 from logeion.cli.backups.refill import send_copy_request
 from logeion.cli.backups.shared import THROTTLE
 from logeion.cli.backups.source import END, SourceCluster
+from logeion.cli.backups.trial import try_topic_creation
 from logeion.cli.kit.common import CliError
+from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.copies import supports_record_copy, wait_for_mark_removal, wait_for_mirror_mark
+from logeion.client.admin.deletions import fetch_inherited_setting
+from logeion.client.admin.retention import AGE, SEVEN_DAYS, is_unchosen, keeps_old_records, parse_retention
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -34,6 +38,7 @@ from .catalog import UNREADABLE, StoredTopic
 
 # A manifest lacks the defaults of its cluster, and those of this cluster must not delete what was just restored.
 KEEPING = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+SETTINGS_HINT = f"-c KEY=VALUE changes a setting; with -c {TIERED}=false all records stay on the nodes' disks"
 PARTIAL_HINT = "bring the object back, or add --partial to end each partition before its first unreadable object"
 
 
@@ -65,7 +70,7 @@ class Restore:
         self._admin = Admin(cluster)
         self._ends: dict[tuple[str, int], int] = {}
 
-    async def run(self, replicas: int, changes: Mapping[str, str]) -> list[Restored]:
+    async def run(self, replicas: int, changes: Mapping[str, str], *, yes: bool) -> list[Restored]:
         """``replicas`` is -1 for the cluster's default. ``changes`` replace stored settings."""
         name, stored = self._name, self._stored
         if stored.missing_partitions and not self._partly:
@@ -76,7 +81,7 @@ class Restore:
         if not await supports_record_copy(self._cluster):
             hint = format_cli_command(f"cluster features --set {MIRROR_VERSION}=1")
             raise CliError(f"a restore needs a Logeion cluster with the feature {MIRROR_VERSION}", hint)
-        final = self._build_topic_settings(changes)
+        final = await self._build_topic_settings(replicas, changes, yes=yes)
         tiered = is_true(final[TIERED])
         # A second run must not switch tiering off, which would delete what the first run has uploaded.
         marks = {MARK: RESTORE, SOURCE_ID: f"{self._source_fingerprint()}-{'tiered' if tiered else 'local'}"}
@@ -93,15 +98,37 @@ class Restore:
         await wait_for_mark_removal(self._cluster, RESTORE, [name])
         return restored
 
-    def _build_topic_settings(self, changes: Mapping[str, str]) -> dict[str, str]:
+    async def _build_topic_settings(self, replicas: int, changes: Mapping[str, str], *, yes: bool) -> dict[str, str]:
+        """The topic's final settings. Asks if they would delete restored records at once."""
         own = {TIERED: "true", **self._stored.latest_topic_metadata.settings, **changes}
-        retention = own.get("retention.ms", "")
-        spans = [span for manifest in self._stored.manifests.values() for span in manifest.spans[:1]]
-        if not retention:
-            print_err(f"note: {self._name} gets retention.ms=-1, because the stored topic has no value of its own")
-        elif retention.isdecimal() and any(span.youngest_ms + int(retention) < time.time() * 1000 for span in spans):
-            print_err(f"warning: retention will delete old records of {self._name}; -c retention.ms=-1 keeps them")
-        return KEEPING | {key: own[key] for key in own if key not in (MARK, SOURCE_ID) and THROTTLE not in key}
+        final = KEEPING | {key: own[key] for key in own if key not in (MARK, SOURCE_ID) and THROTTLE not in key}
+        try:
+            replicas, defaults = await try_topic_creation(self._cluster, self._name, 1, replicas, {})
+            default = defaults[AGE]
+            await self._admin.create_topic(self._name, replication_factor=replicas, configs=final, validate_only=True)
+        except InvalidConfigError as error:
+            raise CliError(str(error), SETTINGS_HINT) from error
+        except TopicAlreadyExistsError:
+            if (await self._fetch_current_configs()).get(MARK) != RESTORE:
+                return final  # the creation is refused
+            replicas = len((await self._admin.topic(self._name)).partitions[0].replicas)
+            default = await fetch_inherited_setting(self._cluster, self._name, AGE)
+        is_minimum = AGE not in own and is_unchosen(default) and await keeps_old_records(self._cluster)
+        if is_minimum:
+            del final[AGE]
+        elif AGE not in own:
+            print_err(f"note: {self._name} gets retention.ms=-1, so that this cluster's default deletes nothing")
+        manifests = self._stored.manifests.values()
+        arriving = Arriving(
+            self._name,
+            parse_retention({AGE: SEVEN_DAYS} | final, is_minimum=is_minimum),
+            min((span.youngest_ms for manifest in manifests for span in manifest.spans[:1]), default=-1),
+            [manifest.size for manifest in manifests],
+            replicas,
+            was_compacted=False,
+        )
+        confirm_deletions(await predict_restore_deletions(self._cluster, [arriving]), "Restore nevertheless?", yes)
+        return final
 
     def _source_fingerprint(self) -> str:
         """Differs for another stored topic, and after the original has replaced records or has got more partitions."""
@@ -116,8 +143,7 @@ class Restore:
                 name, partitions=source.partitions, replication_factor=replicas, configs=settings
             )
         except InvalidConfigError as error:
-            hint = f"-c KEY=VALUE changes a setting; with -c {TIERED}=false all records stay on the nodes' disks"
-            raise CliError(str(error), hint) from error
+            raise CliError(str(error), SETTINGS_HINT) from error
         except TopicAlreadyExistsError as error:
             present = await self._fetch_current_configs()
             if any(present.get(key) != settings[key] for key in (MARK, SOURCE_ID)):

@@ -23,6 +23,7 @@ from logeion.cli.kit.common import (
     print_table,
     print_target_cluster,
     run_with_cluster_client,
+    yes_option,
 )
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
@@ -99,6 +100,7 @@ def list_(topic: str, other: bool, output: str, **where: Any) -> None:
 )
 @click.option("-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting for the new topic.")
 @click.option("--partial", is_flag=True, help="End each partition before its first missing or damaged object.")
+@yes_option
 @_store_options
 @connection_options
 def restore(
@@ -107,6 +109,7 @@ def restore(
     replicas: int | None,
     configs: tuple[str, ...],
     partial: bool,
+    yes: bool,
     bootstrap: str,
     timeout_s: float,
     **where: Any,
@@ -115,6 +118,8 @@ def restore(
 
     The new topic uploads its own copy, and never deletes the original's objects. After an interruption, the same
     command resumes. --timeout counts for each request.
+
+    Asks if restored records would be deleted at once; a script then needs --yes.
     """
     from logeion.cli.tiering.restore import Restore
 
@@ -127,7 +132,7 @@ def restore(
     restored = run_with_cluster_client(
         bootstrap,
         timeout_s,
-        lambda cluster: Restore(cluster, store, stored, new, partly=partial).run(replicas or -1, settings),
+        lambda cluster: Restore(cluster, store, stored, new, partly=partial).run(replicas or -1, settings, yes=yes),
     )
     print_table(["partition", "start", "end"], [(part.partition, part.start, part.end) for part in restored])
     for index in stored.missing_partitions:

@@ -21,7 +21,8 @@ export async function attempt(work) {
 
 /**
  * Opens the form of an act; see `openForm`. Its `command(logeion, values)` gets the function of `commandsFor`, and its
- * `send` returns what to announce. A login that ends meanwhile costs nothing of what was typed.
+ * `send` returns what to announce, unless it has opened a further form.
+ * A login that ends meanwhile costs nothing of what was typed.
  */
 export function act({ command, send, ...form }) {
   return attempt(async () => {
@@ -34,7 +35,8 @@ export function act({ command, send, ...form }) {
       command: (values) => command(logeion, values),
       note: hasPasswords(access) && ["Add ", h("code", "--profile NAME"), " for your credentials."],
       async send(...given) {
-        announce(await send(...given));
+        const done = await send(...given);
+        if (done) announce(done);
         window.dispatchEvent(new Event("acted"));
       },
       remedy: (error, reopen) => unlock(error, access, reopen),

@@ -6,10 +6,10 @@ const CALM_MS = 3_000;
 const recent = new Map();
 
 export class ApiError extends Error {
-  /** `status` is 0 if no answer came. */
-  constructor(status, message) {
-    super(message);
-    this.status = status;
+  /** `status` is 0 if no answer came. The message has the `reason`, and then the hint. */
+  constructor(status, reason, hint = "") {
+    super(reason + hint);
+    Object.assign(this, { status, reason });
   }
 }
 
@@ -76,7 +76,7 @@ async function request(path, { token = keptToken(), silent, ...options }) {
   if (response.status === 401) recent.clear();
   const body = await json(response);
   const hint = body.hint && response.status !== 401 ? `; ${body.hint}` : "";
-  throw new ApiError(response.status, (body.error ?? `the node answered with status ${response.status}`) + hint);
+  throw new ApiError(response.status, body.error ?? `the node answered with status ${response.status}`, hint);
 }
 
 async function json(response) {

@@ -31,25 +31,38 @@ export function createTopic() {
   });
 }
 
-/** `destroys`: a new value of this setting can delete records. */
-export function configureTopic(name, setting, destroys) {
+export function configureTopic(name, setting) {
   const inherit = { name: "inherit", label: `Use the inherited value: ${setting.inherited}`, type: "checkbox" };
+  const title = `Change ${setting.name} of ${name}`;
+  const command = (logeion, { inherit, value }) =>
+    logeion("topic config", [name], inherit ? { "--unset": setting.name } : { "--set": `${setting.name}=${value}` });
+  async function change({ inherit, value }, confirm) {
+    const asked = inherit ? { unset: [setting.name] } : { set: { [setting.name]: value.trim() } };
+    await post("topic/configure", { name, confirm, ...asked });
+    return `Changed ${setting.name} of ${name}.`;
+  }
+  // The node wants a confirmation only for a change that deletes records now.
+  const askAgain = (values, losses) => act({
+    title,
+    intro: notice("warn", sentence(`with this change, ${losses}`)),
+    confirm: name,
+    verb: "Delete records",
+    command: (logeion) => command(logeion, values),
+    send: ({ confirm }) => change(values, confirm),
+  });
   act({
-    title: `Change ${setting.name} of ${name}`,
-    intro: [setting.doc && h("p", sentence(setting.doc)), destroys && notice("warn", "A change can delete records.")],
+    title,
+    intro: setting.doc && h("p", sentence(setting.doc)),
     fields: [
       { ...inherit, when: () => setting.source === "topic" },
       { name: "value", value: setting.value, when: (values) => !values.inherit },
     ],
-    confirm: destroys ? name : undefined,
     verb: "Change",
-    command: (logeion, { inherit, value }) =>
-      logeion("topic config", [name], inherit ? { "--unset": setting.name } : { "--set": `${setting.name}=${value}` }),
-    async send({ inherit, value, confirm }) {
-      const change = inherit ? { unset: [setting.name] } : { set: { [setting.name]: value.trim() } };
-      await post("topic/configure", { name, confirm, ...change });
-      return `Changed ${setting.name} of ${name}.`;
-    },
+    command,
+    send: (values) => change(values).catch((error) => {
+      if (error.status !== 428) throw error;
+      return askAgain(values, error.reason);
+    }),
   });
 }
 

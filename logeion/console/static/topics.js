@@ -110,15 +110,17 @@ function producersCard(visit, { rows, more, problems, error }) {
   ]);
 }
 
-function settingsCard(visit, { name, may }, { rows, destroying, error }) {
+function settingsCard(visit, { name, may }, { rows, retention, error }) {
   if (error) return card("Settings", empty(sentence(error.message)));
   const all = visit.parameters.settings === "all";
   const shown = rows.filter((row) => all || row.source === "topic" || MAIN_SETTINGS.includes(row.name));
-  const change = (row) =>
-    !row.read_only && rowButton("Change", row.name, () => configureTopic(name, row, destroying.includes(row.name)));
+  const change = (row) => !row.read_only && rowButton("Change", row.name, () => configureTopic(name, row));
   const toggle = () => visit.change({ settings: all ? "" : "all" });
   const more = button(all ? "Show fewer" : `Show all ${rows.length}`, toggle, "link");
-  return card("Settings", settingsTable(shown, "topic", may.includes("configure") && change), more);
+  return card("Settings", [
+    settingsTable(shown, "topic", may.includes("configure") && change),
+    h("div.pager", sentence(`retention: ${retention.rule}`)),
+  ], more);
 }
 
 function partitionTable(visit, topic) {

@@ -42,10 +42,12 @@ class TableWarnings:
     def require_whole_topics(self, topics: Iterable[str]) -> None:
         """Raises StreamsError if retention deletes records of one of these topics, from which tables are loaded."""
         for topic in topics:
-            if retention_can_delete_rows(self._retentions[topic]):
+            if retention_can_delete_rows(retention := self._retentions[topic]):
+                is_minimum = retention is not None and retention.is_minimum and retention.size < 0
+                when = " once a disk is over half full" if is_minimum else ""
                 raise StreamsError(
-                    f"{self._processor!r} cannot load a table of {topic}: the topic's retention deletes records, so "
-                    "the table would lack their keys",
+                    f"{self._processor!r} cannot load a table of {topic}: the topic's retention deletes "
+                    f"records{when}, so the table would lack their keys",
                     f"run `logeion topic config {topic} --set cleanup.policy=compact`, and start again; the state "
                     "stays. To keep each record, set retention.ms=-1 and retention.bytes=-1 instead. If the topic "
                     "must expire, copy its records to a compacted topic, and take the table of that one",

@@ -18,7 +18,7 @@ def may_lose_tombstones(retention: Retention | None, away_ms: int) -> bool:
 
 
 def retention_can_delete_rows(retention: Retention | None) -> bool:
-    """Whether retention is known to delete the last record of a key."""
+    """Whether retention can delete the last record of a key. A minimum can too: a disk may fill on any day."""
     return retention is not None and max(retention.age_ms, retention.size) >= 0
 
 

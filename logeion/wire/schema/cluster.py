@@ -65,6 +65,8 @@ class ApiVersionsResponse(Struct):
     zk_migration_ready: Annotated[Bool, Since(3), Tagged(3)] = False
     # Logeion's own: all nodes give a queue safe defaults, so a worker need not set it up.
     has_safe_queues: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
+    # Logeion's own, for its own client: a retention that nobody has chosen is a minimum on this broker.
+    keeps_old_records: Annotated[Bool, Since(3), Tagged(OWN_TAG + 1)] = False
 
 
 class MetadataRequestTopic(Struct):
@@ -138,6 +140,8 @@ class DescribeLogDirsRequest(Struct):
     """Key 35, versions 1-5, flexible from 2."""
 
     topics: list[DescribableLogDirTopic] | None = []
+    # Logeion's own: asks for ``room_bytes``.
+    include_room: Annotated[Bool, Since(2), Tagged(OWN_TAG)] = False
 
 
 class DescribeLogDirsPartition(Struct):
@@ -165,6 +169,8 @@ class DescribeLogDirsResult(Struct):
     total_bytes: Annotated[Int64, Since(4)] = -1
     usable_bytes: Annotated[Int64, Since(4)] = -1
     is_cordoned: Annotated[Bool, Since(5)] = False
+    # Logeion's own: what the disk takes until it is half full, and records past an unchosen retention go.
+    room_bytes: Annotated[Int64, Since(2), Tagged(OWN_TAG)] = -1
 
 
 class DescribeLogDirsResponse(Struct):
