@@ -311,7 +311,7 @@ def test_health_names_the_cure_for_a_compacted_topic_that_has_filled_the_disk(tm
             return " ".join(run_logeion("cluster", "health", "-b", broker.bootstrap).stdout.split())
 
         until(lambda: "lower its min.compaction.lag.ms, enlarge the disk" in health(), WAIT_S, health)
-        run("topic", "config", "prices", "--set", "min.compaction.lag.ms=0", "-b", broker.bootstrap)
+        run("topic", "config", "prices", "--set", "min.compaction.lag.ms=0", "--yes", "-b", broker.bootstrap)
         assert producer.flush(WAIT_S) == 0
         assert last_turns(broker.bootstrap, 1) == [999] * 4
 

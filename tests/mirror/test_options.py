@@ -109,8 +109,11 @@ def test_a_mirror_excludes_topics_follows_the_start_and_names_a_source_that_is_d
             assert [topic.name for topic in here.admin.topics() if not topic.name.startswith("_")] == ["orders"]
             mirror("alter", "m", "--no-follow-start")
             assert "following its deletions" not in mirror("describe", "m")
-            assert "warning" not in mirror("alter", "m", "--follow-start")
-            mirror("alter", "m", "--no-follow-start")
+            there.admin.delete_records("orders", 0, 3)
+            old.produce("orders", "d")
+            until(lambda: [row.source_start for row in here.admin.describe_mirror("m").partitions] == [3], WITHIN_S)
+            said = run("mirror", "alter", "m", "--follow-start", "-b", new.bootstrap, code=2)
+            assert "orders loses the records at 1 offset" in said and start() == 2
         until(lambda: ADVICE in errors(), WITHIN_S, errors)
         assert old.bootstrap in errors()
 
