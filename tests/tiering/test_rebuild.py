@@ -62,7 +62,8 @@ def test_records_before_a_gap_are_given_up_only_on_request(rig: Rig, leader: Hos
     del rig.bucket.objects[MANIFEST]
     del rig.bucket.objects[next(key for key in rig.bucket.objects if f"/{4:020d}-" in key and key.endswith(kind))]
     assert "t:0 --start 8" in rebuild(rig, tmp_path, "t", code=1) and MANIFEST not in rig.bucket.objects
-    rebuild(rig, tmp_path, "t:0", "--start", "8")
+    assert "add --yes" in rebuild(rig, tmp_path, "t:0", "--start", "8", code=2) and MANIFEST not in rig.bucket.objects
+    rebuild(rig, tmp_path, "t:0", "--start", "8", "--yes")
     assert rig.records() == part(written, 8)
 
 
@@ -81,5 +82,5 @@ def test_records_that_a_leader_has_taken_back_are_given_up_only_on_request(
     assert rig.records() == written and rig.manifest.set_aside
     del rig.bucket.objects[MANIFEST]
     assert "t:0 --start 8" in rebuild(rig, tmp_path, "t", code=1) and MANIFEST not in rig.bucket.objects
-    rebuild(rig, tmp_path, "t:0", "--start", "8")
+    rebuild(rig, tmp_path, "t:0", "--start", "8", "--yes")
     assert rig.records() == part(written, 8) and rig.manifest.set_aside

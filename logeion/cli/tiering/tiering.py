@@ -15,6 +15,7 @@ from logeion.cli.kit.common import (
     CliError,
     F,
     T,
+    confirm_or_abort,
     connection_options,
     format_size,
     output_option,
@@ -150,11 +151,12 @@ def restore(
 @click.argument("topic", metavar="TOPIC[:PARTITION]")
 @click.option("--id", "chosen", metavar="ID", help="One of several stored topics of this name.")
 @click.option("--start", type=click.IntRange(0, 2**63 - 1), default=0, metavar="OFFSET", help="Give up older records.")
+@yes_option
 @_store_options
-def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
+def rebuild(topic: str, chosen: str | None, start: int, yes: bool, **where: Any) -> None:
     """Build missing or damaged manifests again from the chunks and indexes.
 
-    This needs no broker. A running cluster goes on by itself.
+    This needs no broker. A running cluster goes on by itself. --start asks first; a script then needs --yes.
     """
     from logeion.cli.tiering.rebuild import rebuild_topic_manifests
 
@@ -163,6 +165,8 @@ def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
         raise click.UsageError("write TOPIC, or TOPIC:PARTITION with a number")
     if start and not colon:
         raise click.UsageError("--start needs TOPIC:PARTITION")
+    if start:
+        confirm_or_abort(f"Delete the stored records of {topic} before offset {start}?", yes, unattended=False)
     built = _run_store_operation(
         rebuild_topic_manifests(_open_configured_store(**where), name, int(number) if colon else None, chosen, start)
     )
