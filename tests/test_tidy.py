@@ -210,6 +210,7 @@ WITHOUT_BASE = {
     "actors/replica/follower.py": {"on_message"},
     "actors/storage/commits.py": {"call_later"},
     "actors/storage/journal_syncs.py": {"call_at"},
+    "actors/storage/room.py": {"call_later"},
     "actors/storage/upkeep.py": {"call_later"},
 }
 

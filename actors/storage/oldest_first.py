@@ -15,7 +15,8 @@ from logeion.log.config import KEEP_DISK_SHARE
 from ..messages import OldSegment, OldSegmentsListed
 
 # How long a file system may take to show the space of deleted files, and the same while producers wait.
-SETTLE_S, SETTLE_LOW_S = 60.0, 2.0
+# A Gateway may keep a deleted segment open for five seconds.
+SETTLE_S, SETTLE_LOW_S = 60.0, 7.0
 # How long a log that cannot be asked holds up the others. It may have the oldest records.
 PATIENCE_S = 60.0
 # Old records that take less of the disk, and cannot bring it back to half, wait for their log's periodic check.
@@ -78,11 +79,12 @@ class OldestFirst:
         is_limited = any(answer.has_hidden_limit for answer in answers)
         is_low = is_limited or disk.is_low
         excess = sys.maxsize if is_limited else bytes_over_half(disk.used_bytes, disk.free_bytes)
-        excess -= self._count_unsettled_bytes(other, now, SETTLE_LOW_S if is_low else SETTLE_S)
-        if not is_low:
-            excess -= deleted
+        unsettled = self._count_unsettled_bytes(other, now, SETTLE_LOW_S if is_low else SETTLE_S)
+        excess -= unsettled if is_low else unsettled + deleted
+        if is_low and unsettled and (excess <= 0 or not segments):
+            return Plan({}, waits=True)
         if excess <= 0:
-            return Plan({}, waits=True) if is_low and segments else None
+            return None
         taken = take_oldest(segments, excess)
         size = sum(segment.size for segment in taken)
         leaves_some = size >= excess or (bool(taken) and taken[-1].has_more)

@@ -149,7 +149,7 @@ class OldRecords:
             if not number % VISITS:
                 await asyncio.sleep(0)
         if pending:
-            timer = self._loop.call_later(STEP_S, finished.set)
+            timer = self._worker.start_timer(STEP_S, finished.set)
             await finished.wait()
             timer.cancel()
         is_complete &= not pending

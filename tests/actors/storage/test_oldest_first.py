@@ -50,6 +50,8 @@ def test_on_a_full_disk_late_space_is_awaited_only_for_a_moment() -> None:
     assert node.plan(listed(9900, large, is_low=True), 0.0, has_all=True) == Plan({"a": 1})
     assert node.plan(listed(9900, large[1:], is_low=True), 0.1, has_all=True) == Plan({}, waits=True)
     assert node.plan(listed(9900, large[1:], is_low=True), 0.1 + SETTLE_LOW_S, has_all=True) == Plan({"a": 2})
+    assert node.plan(listed(9900, [], is_low=True), 1.0 + SETTLE_LOW_S, has_all=True) == Plan({}, waits=True)
+    assert node.plan(listed(9900, [], is_low=True), 1.0 + 2 * SETTLE_LOW_S, has_all=True) == Plan({})
 
 
 def test_a_log_that_cannot_be_asked_holds_up_the_others_for_a_while_but_not_on_a_full_disk() -> None:
