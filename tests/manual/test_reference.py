@@ -225,9 +225,11 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
         with logeion.connect(source.bootstrap) as there:
             there.admin.create_topic("copied")
         client.admin.create_mirror(MirrorDefinition(name="old", source=Source(source.bootstrap)))
-        topic = node.topic(configs={"remote.storage.enable": "true"})
+        topic = node.topic(configs={"remote.storage.enable": "true", "retention.ms": "604800000"})
         node.produce(topic, b"first")
         client.admin.commit_group_offsets("readers", {logeion.TopicPartition(topic, 0): 0})
+        # The record of the open transaction below is to be a waiting job.
+        client.admin.alter_queue("workers", set_values={"share.isolation.level": "read_uncommitted"})
         client.queue(topic, group="workers", safe=False).poll(60).accept().result(60)
         # Some metrics exist only while a group has a problem.
         node.produce(trimmed := node.topic(), b"first")
