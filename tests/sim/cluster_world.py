@@ -304,6 +304,8 @@ class ClusterWorld(PopulatedWorld):
         self.boot()
         chance = self.engine.random
         until = self.engine.time + self.faulty_s
+        if self.settings.disk_bytes:
+            self.age_ms = partial(filling.draw_age_ms, self.engine, until)
         if self.groups is not None:
             self.groups.begin(until)
         for number, key in enumerate(self.keys() if self.groups is None else ()):

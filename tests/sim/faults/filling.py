@@ -11,6 +11,7 @@ from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
     from tests.sim.clients.population import PopulatedWorld
+    from tests.sim.world.engine import Engine
 
 OVER_S = 4.0
 
@@ -29,19 +30,20 @@ def drawn(chance: random.Random) -> Settings:
     )
 
 
+def draw_age_ms(engine: Engine, until: float) -> int:
+    """The records get younger, from three weeks to a few days. A few have any age."""
+    chance, left = engine.random, max(until - engine.time, 0.0) / OVER_S
+    return int((chance.uniform(0, 30) if chance.random() < 0.01 else 2 + 19 * left) * DAY_MS)
+
+
 class Filling(Faults):
-    """Other programs take and free space. The records get younger, from three weeks to a few days."""
+    """Other programs take and free space."""
 
     def __init__(self, world: PopulatedWorld, until: float, pace: float) -> None:
         super().__init__(world, until, pace)
         self.kinds = [kind for kind in self.kinds if kind[1] != self.recreate]
         self.kinds.append((sum(weight for weight, _ in self.kinds) / 2 or 1, self.take_space))
         self.weights = [weight for weight, _ in self.kinds]
-        world.age_ms = self._draw_age_ms
-
-    def _draw_age_ms(self) -> int:
-        chance, left = self.engine.random, max(self.until - self.engine.time, 0.0) / OVER_S
-        return int((chance.uniform(0, 30) if chance.random() < 0.01 else 2 + 19 * left) * DAY_MS)
 
     def take_space(self) -> None:
         """Another program's files on one disk, or on all, take a new share of it."""
