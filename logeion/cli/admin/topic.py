@@ -311,7 +311,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         ],
     )
     if retention:
-        print_out(f"\nretention: {retention.describe()}")
+        print_out("")
+        print_out(f"retention: {retention.describe()}")
     print_findings(*attention)
     if stalled:
         print_err(
