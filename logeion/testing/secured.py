@@ -79,7 +79,8 @@ class SecuredBroker(Running):
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them. Raises OSError."""
-        return fetch_actors(str(self.details["nodes"][0]["admin"][0]))
+        node = self.details["nodes"][0]
+        return fetch_actors(str(node["admin"][0]), token_file=node["token_file"])
 
 
 @contextlib.contextmanager

@@ -13,13 +13,18 @@ import pytest
 import logeion
 from logeion import aio, errors
 from logeion.certificates import Authority
+from logeion.cli.kit.common import NOT_AUTHORISED
 from logeion.client.net import connection
 from logeion.client.security import security_from_settings
 from logeion.client.settings import ClientSettings, validate_settings
 from logeion.compat import kafka
+from logeion.console import tokens
 from logeion.testing import secured_broker
 from logeion.wire.apis import MetadataRequest
+from tests.harness.command import run_logeion
+from tests.harness.in_process import run
 from tests.harness.polling import until
+from tests.harness.secured import profile
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +43,21 @@ def test_records_travel_with_the_right_password_only(broker, mechanism):
     with pytest.raises(errors.SaslAuthenticationFailedError) as refused:
         logeion.connect(**settings | {"sasl_plain_password": "teapot"})
     assert "teapot" not in str(refused.value)
+
+
+def test_the_fixture_lists_its_actors_although_its_admin_port_is_private(broker):
+    assert "gateway" in {actor["kind"] for actor in broker.actors()}
+
+
+@pytest.mark.second_tier
+def test_a_user_who_cannot_log_in_at_the_admin_port_learns_that_the_read_token_is_enough(broker, monkeypatch):
+    command = ["top", "--once", *map(str, profile(broker, broker.user("watcher")))]
+    monkeypatch.delenv(tokens.ENVIRONMENT, raising=False)
+    refused = run_logeion(*command)
+    assert refused.returncode == NOT_AUTHORISED and tokens.READ in refused.stderr
+    read_token = Path(broker.details["nodes"][0]["token_file"]).with_name(tokens.READ)
+    monkeypatch.setenv(tokens.ENVIRONMENT, read_token.read_text())
+    assert "running" in run(*command)
 
 
 @pytest.mark.second_tier

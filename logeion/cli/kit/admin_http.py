@@ -34,7 +34,10 @@ if TYPE_CHECKING:
 ADMIN_LISTENER, DATA_DIR = "logeion.admin.listener", "log.dirs"
 LOGOUT_S = 1.0
 _EXIT_CODES = {400: USAGE, 401: NOT_AUTHORISED, 403: NOT_AUTHORISED, 404: NOT_FOUND}
-_NO_TOKEN = f"set {tokens.ENVIRONMENT}, or admin.token in the profile; the token is in the node's file {tokens.ADMIN}"
+_NO_TOKEN = (
+    f"set {tokens.ENVIRONMENT}, or admin.token in the profile; the token is in the node's file {tokens.ADMIN}, "
+    f"and that in {tokens.READ} is enough for names, states and metrics"
+)
 _NO_LOGIN = "the profile's password is sent only by HTTPS, with a checked certificate, to a broker that it trusts"
 _ON_LOOPBACK = "the admin HTTP listens on loopback by default: run this command on the broker's host"
 
