@@ -89,6 +89,24 @@ def test_a_login_ends_with_its_password_its_user_or_a_logout_and_holds_at_one_no
         until(lambda http=http: ended(http), WITHIN_S, "the end of the login")
 
 
+def test_a_download_breaks_off_and_the_registry_refuses_when_their_user_is_deleted(users: Users) -> None:
+    # More than the sockets hold, so the node can have read only a part.
+    topic = filled(users, [b"x" * 900_000] * 40, 1)
+    users.add("ava", ("read", "topic", topic))
+    login, other = users.log_in("ava"), users.http()
+    other.headers["logeion-token"] = login.headers["logeion-token"]
+    with httpx.Client(base_url=users.nodes.registry_url(), auth=("ava", PASSWORD), trust_env=False) as registry:
+        assert registry.get("/subjects").status_code == 200
+        with login.stream("GET", f"/api/download?topic={topic}") as answer:
+            pieces = answer.iter_bytes()
+            assert next(pieces)
+            users.admin.delete_user("ava")
+            until(lambda: other.get("/api/access").json()["ended"], WITHIN_S, "the end of the login")
+            with pytest.raises(httpx.RemoteProtocolError):
+                list(pieces)
+        until(lambda: registry.get("/subjects").status_code == 401, WITHIN_S, "the registry's refusal")
+
+
 def test_wrong_passwords_bring_a_pause_for_their_address_only(users: Users) -> None:
     users.add("bob")
     http, statuses = users.http(source="127.0.0.7"), []
