@@ -71,7 +71,8 @@ class OldestFirst:
 
         ``has_all``: no worker is missing. ``stuck`` are the actors that have failed to delete.
         """
-        is_patient = self._waits_for_logs(has_all and all(answer.is_complete for answer in answers), now)
+        if is_complete := has_all and all(answer.is_complete for answer in answers):
+            self._incomplete_since = None
         disk = min(answers, key=lambda answer: answer.used_bytes)
         segments = [segment for answer in answers for segment in answer.segments if segment.actor not in stuck]
         deleted = sum(answer.deleted_bytes for answer in answers)
@@ -88,19 +89,16 @@ class OldestFirst:
         taken = take_oldest(segments, excess)
         size = sum(segment.size for segment in taken)
         leaves_some = size >= excess or (bool(taken) and taken[-1].has_more)
-        if leaves_some and is_patient and not is_low:
-            return Plan({}, waits=True)
         if not (leaves_some or is_low or 0 < (disk.used_bytes + disk.free_bytes) * URGENT_SHARE <= size):
             taken = [segment for segment in taken if segment.is_overdue]
+        if taken and not (is_complete or is_low) and self._waits_for_logs(now):
+            return Plan({}, waits=True)
         if taken:
             self._deletions.append(_Deletion(now, sum(segment.size for segment in taken), other))
             self.freed_bytes += self._deletions[-1].size
         return Plan({segment.actor: segment.end for segment in taken})
 
-    def _waits_for_logs(self, is_complete: bool, now: float) -> bool:
-        if is_complete:
-            self._incomplete_since = None
-            return False
+    def _waits_for_logs(self, now: float) -> bool:
         if self._incomplete_since is None:
             self._incomplete_since = now
         return now < self._incomplete_since + PATIENCE_S

@@ -62,6 +62,13 @@ def test_a_log_that_cannot_be_asked_holds_up_the_others_for_a_while_but_not_on_a
     assert plan(listed(9900, is_low=True, is_complete=False)) == Plan({"a": 20})
 
 
+def test_the_few_old_records_of_the_first_open_logs_wait_for_the_other_logs() -> None:
+    node = OldestFirst()
+    assert node.plan(listed(5500, [], is_complete=False), 0.0, has_all=False) == Plan({})
+    assert node.plan(listed(5500, SEGMENTS[18:]), 2 * PATIENCE_S, has_all=False) == Plan({}, waits=True)
+    assert node.plan(listed(5500), 2 * PATIENCE_S + 1, has_all=True) == Plan({"a": 5})
+
+
 def test_a_file_system_without_a_size_loses_old_records_at_their_periodic_check() -> None:
     segments = [OldSegment(1, "a", 1, 100, is_overdue=True), OldSegment(2, "b", 1, 100)]
     assert plan([OldSegmentsListed(segments=segments)]) == Plan({"a": 1})
