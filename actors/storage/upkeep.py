@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -203,22 +204,24 @@ class Upkeep:
             if self._log.config.compact:
                 self.compaction.start_now()
 
-    def list_old_segments(self, actor: str, wanted_bytes: int) -> list[OldSegment]:
-        """The first segments that Node may delete, up to these bytes. A log at rest stays at rest."""
+    def list_old_segments(self, actor: str, wanted_bytes: int, until_ms: int) -> list[OldSegment]:
+        """The first segments that Node may delete, up to these bytes and this time. A log at rest stays at rest."""
         found: list[OldSegment] = []
-        for newest_ms, end, size in self._find_old_segments(wanted_bytes):
+        for newest_ms, end, size in self._find_old_segments(wanted_bytes, until_ms):
             found.append(OldSegment(newest_ms, actor, end, size, end <= self._overdue_end))
         if len(found) == REMOVALS_MAX:
             found[-1] = replace(found[-1], has_more=True)
         return found
 
-    def _find_old_segments(self, wanted_bytes: int) -> list[tuple[int, int, int]]:
+    def _find_old_segments(self, wanted_bytes: int, until_ms: int = sys.maxsize) -> list[tuple[int, int, int]]:
         found: list[tuple[int, int, int]] = []
         # Retention cannot pass a segment that cannot be read.
         with contextlib.suppress(StorageError):
             for segment in (
                 () if self._changes_tier else self._log.retention.old_segments(self._log.config, self._now_ms())
             ):
+                if segment[0] > until_ms:
+                    break
                 found.append(segment)
                 wanted_bytes -= segment[2]
                 if wanted_bytes <= 0:

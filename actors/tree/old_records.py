@@ -36,6 +36,11 @@ PAUSE_S = 0.05
 Done = Callable[[], None]
 
 
+def _keep_oldest(segments: list[m.OldSegment]) -> list[m.OldSegment]:
+    *kept, last = take_oldest(segments, sys.maxsize)[:LISTED_MAX]
+    return [*kept, replace(last, has_more=True)]
+
+
 class OldRecords:
     """Serves the ``DiskSpace`` of one worker."""
 
@@ -99,17 +104,22 @@ class OldRecords:
         """The oldest segments of each log up to these bytes, without the disk's figures."""
         segments: list[m.OldSegment] = []
         busy: list[str] = []
+        # Younger segments have no place in the answer.
+        until_ms = sys.maxsize
 
         def list_log(actor: str, upkeep: Upkeep, done: Done) -> None:
-            segments.extend(upkeep.list_old_segments(actor, wanted))
+            nonlocal segments, until_ms
+            segments += upkeep.list_old_segments(actor, wanted, until_ms)
+            if len(segments) > 2 * LISTED_MAX:
+                segments = _keep_oldest(segments)
+                until_ms = segments[-1].newest_ms
             if upkeep.is_freeing_space:
                 busy.append(actor)
             done()
 
         is_complete = await self._visit(self._residents, list_log) if wanted > 0 else True
         if len(segments) > LISTED_MAX:
-            *segments, last = take_oldest(segments, sys.maxsize)[:LISTED_MAX]
-            segments.append(replace(last, has_more=True))
+            segments = _keep_oldest(segments)
         return m.OldSegmentsListed(segments=segments, is_complete=is_complete and not busy)
 
     async def delete_segments(self, order: m.DeleteOldSegments) -> None:
