@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import sys
 import uuid
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -46,7 +47,7 @@ class DiskSpace:
         # Has Node delete old records if the disk is over half full. Only a worker has it (``tree/old_records.py``).
         self.ask_for_room: Callable[[], None] | None = None
         # The most free bytes since an append has asked for that.
-        self.most_free: int = 0
+        self.most_free: int = sys.maxsize
         # When the last question that Node has answered was asked, and until when a full disk needs no other.
         self.settled_from: float = float("-inf")
         self.settled_until: float = float("-inf")

@@ -68,6 +68,8 @@ class Room:
                 shared.plenty_until = now + PLENTY_S
             if self._free < self._size * (1 - KEEP_DISK_SHARE):
                 self._ask_for_room_after_growth()
+            else:
+                shared.most_free = self._free
         return self
 
     def _ask_for_room_after_growth(self) -> None:
@@ -129,7 +131,7 @@ class Room:
         if not self.may_get_room:
             return
         used, free = self.measure_used_and_free_bytes()
-        if not used + free or bytes_over_half(used, free) <= 0:
+        if not self._cause and (not used + free or bytes_over_half(used, free) <= 0):
             self._system.disk_space.has_hidden_limit = True
         self.ask_for_room()
 
@@ -141,10 +143,13 @@ class Room:
         return shared.usage
 
     def measure_used_and_free_bytes(self) -> tuple[int, int]:
-        """As ``df`` shows them; both are 0 if the file system tells no size. One that fails counts as empty."""
+        """As ``df`` shows them; both are 0 if the file system tells no size.
+
+        One that fails counts as empty. So ``logeion chaos disk-full`` deletes no records.
+        """
         self.measure_free_space()
         if self._cause:
-            return 0, self._free
+            return 0, sys.maxsize
         if not self._size:
             return 0, 0
         withheld = 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from typing import Any
 from unittest import mock
 
@@ -9,8 +10,10 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.storage import upkeep
+from logeion.actors.tree import old_records
 from tests.sim.clients.clients import make_batch
 from tests.sim.stage import Stage
+from tests.sim.world.disk import ProcessFiles
 from tests.sim.world.retention_judge import DAY_MS
 
 pytestmark = pytest.mark.second_tier
@@ -98,6 +101,42 @@ def test_a_batch_waits_while_idle_logs_of_other_workers_make_room_on_a_disk_that
     assert leader is not None
     refusal = stage.append(leader)
     assert isinstance(refusal, m.Refused) and "No space left" in refusal.reason
+
+
+def test_followers_make_room_at_their_first_append_to_a_disk_that_is_suddenly_full() -> None:
+    stage = small_disks(partitions=2)
+    send(stage, 0, *[8] * 30)
+    stage.pause(1.0)
+    leaders = {leader.host for truth in stage.judge.truths.values() if (leader := stage.leader_of(truth))}
+    (follower,) = set(stage.hosts) - leaders
+    stage.hosts[follower].disk.other_bytes = 69_000
+    send(stage, 1, 0)
+    stage.wait(lambda: starts(stage, follower) == [30, 0], "the follower keeps its old records", 1.0)
+    stage.calm()
+
+
+def test_a_drill_with_a_full_disk_deletes_nothing() -> None:
+    stage = small_disks(**ALONE)
+    send(stage, 0, 8, 8, 1)
+    # As under ``logeion chaos disk-full``.
+    with mock.patch.object(ProcessFiles, "free_and_total_bytes", side_effect=OSError(errno.ENOSPC, "on purpose")):
+        stage.hosts[1].disk.full = True
+        assert isinstance(stage.append(stage.leader()), m.Refused)
+        stage.leader().shell.serving.upkeep.room.on_write_found_no_space()
+        pause_with_checks(stage)
+    stage.hosts[1].disk.full = False
+    pause_with_checks(stage)
+    assert starts(stage) == [0]
+
+
+def test_the_oldest_records_go_first_also_if_one_answer_cannot_list_them_all() -> None:
+    stage = small_disks(partitions=6, **ALONE)
+    for partition in range(6):
+        send(stage, partition, *range(20 + partition, 12 + partition, -1))
+    stage.hosts[1].disk.other_bytes = 17_000
+    with mock.patch.object(old_records, "LISTED_MAX", 2):
+        pause_with_checks(stage)
+    assert starts(stage) == [0, 1, 2, 3, 4, 5]
 
 
 def test_a_write_that_fails_under_a_quota_deletes_the_old_records() -> None:
