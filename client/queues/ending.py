@@ -1,13 +1,15 @@
 """Ends a worker with ``until="end"``, once no job waits that was there at its start.
 
 An empty fetch does not show that: a leader may be away, or the queue may still be loading. So the queue's backlog
-decides. A broker hands out the lowest offsets first, so a newer job shows the same for a partition that never runs dry.
+decides. For a partition that never runs dry, newer jobs show the same: a broker hands out the lowest offsets first, at
+least in every second fetch. In the others, first attempts may overtake retries.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -40,7 +42,8 @@ class Ending:
     def __init__(self, cluster: Cluster, worker: Worker, group: str, topics: Sequence[str]) -> None:
         self._cluster, self._worker, self._group, self._topics = cluster, worker, group, topics
         self._ends: dict[TopicPartition, int] | None = None
-        self._passed: set[TopicPartition] = set()  # their last job was newer than the start
+        self._newer: Counter[TopicPartition] = Counter()  # the jobs in a row that were newer than the start
+        self._passed: set[TopicPartition] = set()  # they had more of those than one fetch brings
         self._open: set[Lock] = set()  # the older jobs whose outcomes the brokers may lack
         self._check_at = math.inf
         self._transactions = TransactionWatch(cluster)
@@ -69,13 +72,17 @@ class Ending:
             if worker.joined:
                 self._check_at = min(self._check_at, clock.now() + CHECK_S)
             if (lock := await worker.take_job(min(until, clock.now() + CHECK_S))) is not None:
-                if lock.first < self._ends.get(lock.source.tp, 0):
-                    self._passed.discard(lock.source.tp)
+                tp = lock.source.tp
+                if lock.first < self._ends.get(tp, 0):
+                    self._passed.discard(tp)
+                    del self._newer[tp]
                     self._open.add(lock)
                     if len(self._open) > 2 * worker.machine.max_jobs:
                         self._open = {held for held in self._open if not held.settled}
                 else:
-                    self._passed.add(lock.source.tp)
+                    self._newer[tp] += 1
+                    if self._newer[tp] > worker.machine.max_jobs:
+                        self._passed.add(tp)
                 return lock
             await self._stop_if_drained(self._ends)
             if clock.now() >= until:

@@ -142,6 +142,21 @@ def test_until_the_end_stops_although_new_jobs_keep_coming(client: logeion.Clien
 
 
 @pytest.mark.skipif("KAFKA_BOOTSTRAP" in os.environ, reason="Apache Kafka has no retry delays")
+@pytest.mark.parametrize("max_jobs", [1, 2])
+def test_until_the_end_runs_all_due_retries_although_newer_jobs_take_turns_with_them(client, monkeypatch, max_jobs):
+    monkeypatch.setattr("logeion.client.queues.ending.CHECK_S", 0.0)
+    old, done = [b"%d" % number for number in range(8)], []
+    name = jobs(client, old, {"share.retry.delay.ms": "1"})
+    with client.queue(name, group=name, max_jobs=8) as queue:
+        for _ in range(2):
+            for job in [next_job(queue) for _ in old]:
+                job.release().result(PATIENCE_S)
+    with client.queue(name, group=name, until="end", max_jobs=max_jobs) as queue, client.producer() as producer:
+        queue.run(lambda job: (done.append(job.value), producer.send(name, b"new").result()))
+    assert sorted(value for value in done if value != b"new") == old
+
+
+@pytest.mark.skipif("KAFKA_BOOTSTRAP" in os.environ, reason="Apache Kafka has no retry delays")
 def test_until_the_end_leaves_delayed_jobs_and_those_of_other_workers(
     client: logeion.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
