@@ -249,12 +249,16 @@ class QueueMachine:
             else:
                 self._mark_finished(runs)
                 if self._new_failures and kind == ACK_ACCEPT and runs:
-                    # If only retries succeed, an outage is ending, and the others will succeed too.
-                    successes = sum(run.size for run in runs if run.count == 1)
-                    may_die += min(2 * self._new_failures, CROWDED_OUT_MAX * successes)
+                    may_die += self._count_room_to_make(runs)
                     self._new_failures = 0
         if may_die and self.settings.dead_letter_topic and self._is_crowded():
             self._give_up_most_tried(may_die)
+
+    def _count_room_to_make(self, accepted: list[Run]) -> int:
+        """0 at the end of an outage: only retries succeed, or most open records have failed in one long row."""
+        if self._new_failures > max(CROWDED_OUT_MAX, (self.ready.size + self.delayed.size + self.locked.size) // 2):
+            return 0
+        return min(2 * self._new_failures, CROWDED_OUT_MAX * sum(run.size for run in accepted if run.count == 1))
 
     def _is_crowded(self) -> bool:
         # Archiving records leave by themselves.

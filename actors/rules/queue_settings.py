@@ -96,7 +96,8 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         earlier_waits = deliveries - (1 if self.has_own_delay else 2)
         if earlier_waits < 0:
             return 0, 0
-        first, most = self.retry_delay_ms, max(self.retry_delay_max_ms, self.retry_delay_ms)
+        first = self.retry_delay_ms if self.has_own_delay else min(self.retry_delay_ms, self.retry_delay_max_ms)
+        most = max(self.retry_delay_max_ms, first)
         grown = first * (OWN_LIMIT_GROWTH if self.has_own_limit else GROWTH) ** min(earlier_waits, 100)
         shortest = max(first, min(grown, most * LAST_SHARE))
         return round(shortest), min(round(2 * shortest), most)

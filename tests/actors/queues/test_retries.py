@@ -75,6 +75,15 @@ def test_no_job_dies_in_an_outage_of_four_hours_that_fills_the_partition(small_l
     assert (world.machine.start_offset, world.machine.dead) == (500, 0)
 
 
+@pytest.mark.parametrize("most", [1, 5])
+def test_no_job_dies_when_a_new_one_is_the_first_to_succeed_after_an_outage(small_limit: None, most: int) -> None:
+    world = World(*[1] * (LIMIT - 10), **DEFAULTS)
+    work(world, lambda _: False)
+    world.append(5)
+    done, dead = work(world, lambda _: True, most)
+    assert (len(done), dead) == (5, [])
+
+
 @pytest.mark.parametrize("most", [1, 20])
 @pytest.mark.parametrize("healthy_every", [2, 20])
 def test_at_the_limit_the_most_tried_jobs_make_room_for_healthy_ones(
@@ -128,3 +137,9 @@ def test_a_count_beyond_a_lowered_limit_gets_one_more_attempt_and_its_letter() -
 def test_a_queue_may_set_attempts_that_outlast_a_day() -> None:
     own = QueueSettings.from_configs({"share.delivery.count.limit": "140"})
     assert sum(own.redelivery_delays_ms(count)[0] for count in range(1, 140)) > 24 * HOUR_MS
+
+
+@pytest.mark.parametrize("most", [0, 100])
+def test_no_default_wait_exceeds_the_longest_one_that_a_queue_has_set(most: int) -> None:
+    own = QueueSettings.from_configs({"share.retry.delay.max.ms": str(most)})
+    assert max(own.redelivery_delays_ms(count)[1] for count in range(1, 60)) == most
