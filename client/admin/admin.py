@@ -458,16 +458,15 @@ def _raise_if_error(answer: object, about: str) -> None:
 
 async def find_letters_topic(admin: Admin, name: str) -> str:
     """The topic that the queue's setting names; else the default one, if it exists or may come. Raises ConfigError."""
-    topic = default_dead_letter_topic(name)
+    topic, told = default_dead_letter_topic(name), None
     with contextlib.suppress(*UNKNOWN_REQUEST):
         for setting in await admin.queue_configs(name):
-            if (
-                setting.name == DEAD_LETTER_TOPIC
-                and setting.value
-                and (setting.source == "group" or setting.value != topic)
-            ):
-                return setting.value
-    if await is_before_first_letter(admin, name, topic):
+            if setting.name == DEAD_LETTER_TOPIC:
+                told = setting.value
+                if told and (setting.source == "group" or told != topic):
+                    return told
+    # A queue whose setting is empty drops its dead jobs, so its topic will never come.
+    if await is_before_first_letter(admin, name, topic, or_queue=bool(told)):
         return topic
     try:
         await admin.topic(topic)

@@ -54,7 +54,7 @@ async def describe_letter_source(admin: Queues, name: str, topic: str, *, to_lis
     return LetterSource(name, topic, False, frozenset())
 
 
-async def is_before_first_letter(admin: Queues, name: str, topic: str) -> bool:
+async def is_before_first_letter(admin: Queues, name: str, topic: str, *, or_queue: bool = True) -> bool:
     """Whether this is the default topic of a group or a queue, and is not made yet. Raises LogeionError."""
     if topic != default_dead_letter_topic(name):
         return False
@@ -65,6 +65,8 @@ async def is_before_first_letter(admin: Queues, name: str, topic: str) -> bool:
             try:
                 await admin.group(name)
             except errors.GroupIdNotFoundError:
+                if not or_queue:
+                    return False
                 await admin.queue(name)
             return True
     return False

@@ -114,6 +114,16 @@ def test_a_reader_that_creates_the_topic_before_the_first_letter_gets_that_lette
         assert records(client, f"dlq.{name}", 1)[0].value == b"a"
 
 
+def test_a_queue_that_drops_its_dead_jobs_does_not_pass_for_one_without_any(client):
+    name = jobs(client, [b"a"], {"errors.deadletterqueue.topic.name": ""})
+    with client.queue(name, group=name) as queue:
+        next_job(queue).reject()
+        wait_until_finished(client, name)
+    for call in (client.admin.dead_letters, client.admin.redrive):
+        with pytest.raises(logeion.ConfigError, match="keeps no dead letters"):
+            call(name)
+
+
 def test_a_queue_that_reads_its_own_letters_makes_no_further_ones(client):
     name = jobs(client, [b"a"])
     with client.queue(name, group=name) as queue:
