@@ -18,6 +18,7 @@ from logeion.actors.lanes.lane import RefusedError
 from logeion.wire import apis
 from logeion.wire.errors import OffsetNotAvailableError, RequestTimedOutError
 from tests.actors.gateway.gateway_world import ORDERS, World
+from tests.harness import waiting_clock
 from tests.harness.polling import until
 
 REFUSED = (OffsetNotAvailableError.code, -1)
@@ -69,7 +70,7 @@ def test_delete_records_waits_for_the_followers(lagging: int, timeout_ms: int, e
     world.partition = answer
     topic = apis.DeleteRecordsTopic(name="orders", partitions=[apis.DeleteRecordsPartition(0, -1)])
     request = apis.DeleteRecordsRequest(topics=[topic], timeout_ms=timeout_ms)
-    [row] = asyncio.run(world.ask(delete_records, 21, 2, request))[0].topics[0].partitions
+    [row] = waiting_clock.run(world.ask(delete_records, 21, 2, request))[0].topics[0].partitions
     assert (row.error_code, row.low_watermark) == expected
     assert asked[:2] == [m.TrimLog(epoch=3, offset=-1), m.CheckTrim(epoch=3, offset=42)]
     assert row.error_code or len(asked) == lagging + 1
