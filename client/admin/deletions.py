@@ -37,6 +37,7 @@ from .admin import (
     Admin,
     ConfigValue,
 )
+from .all_topics import list_all_topics
 from .departures import retry_if_broker_leaves
 from .places import Placed, offsets_for_timestamp
 from .retention import (
@@ -48,6 +49,7 @@ from .retention import (
     is_any_disk_crowded,
     is_unchosen,
     keeps_old_records,
+    parse_limit,
     parse_retention,
 )
 from .sizes import fetch_partition_sizes
@@ -69,7 +71,8 @@ BROKER_NAMES = {
     "log.cleanup.policy": "cleanup.policy",
     "log.cleaner.min.compaction.lag.ms": "min.compaction.lag.ms",
 }
-UNITS_MS = {"log.retention.hours": 3_600_000, "log.retention.minutes": 60_000}
+# Kafka's further names of the age. The first that has a value counts.
+BROKER_AGE, UNITS_MS = "log.retention.ms", {"log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 # Kafka's sources of a value. The lowest one counts.
 OF_TOPIC, OF_NODE, OF_NODES, DEFAULT = 1, 2, 3, 5
 LOCAL_START = -4
@@ -97,6 +100,10 @@ async def predict_topic_deletions(
         return []
     try:
         (before,) = await _fetch_layers(cluster, TOPIC_RESOURCE, [topic], DEFAULTS)
+        # Kafka's description of a topic lacks a default that is set in minutes or hours.
+        if AGE in unset and before.get(AGE, {}).keys() == {OF_TOPIC}:
+            layers = await _fetch_broker_layers(cluster, min(cluster.metadata.brokers), [BROKER_AGE])
+            before[AGE] |= layers[BROKER_AGE]
     except LogeionError as error:
         return [_format_unchecked(topic, error)]
     old = {name: _value_in_force(name, before.get(name, {})) for name in DEFAULTS}
@@ -128,30 +135,38 @@ async def predict_cluster_deletions(
     if BROKER_NAMES.keys().isdisjoint(changes):
         return []
     try:
-        limits = await retry_if_broker_leaves(cluster, lambda: _fetch_limits_of_topics(cluster, node, changes))
+        limits, hidden = await retry_if_broker_leaves(cluster, lambda: _fetch_limits_of_topics(cluster, node, changes))
     except LogeionError as error:
         return [_format_unchecked("any topic", error)]
-    return await _predict_deletions(cluster, limits)
+    unseen = f"{len(hidden):,} topic{'s' * (len(hidden) != 1)} that this user may not describe may lose records"
+    return [unseen] * bool(hidden) + await _predict_deletions(cluster, limits)
 
 
 async def _fetch_limits_of_topics(
     cluster: Cluster, node: int | None, changes: Mapping[str, str | None]
-) -> dict[str, Limits]:
+) -> tuple[dict[str, Limits], set[str]]:
+    """The limits of the topics, and the topics that ACLs hide. Both are empty if no default becomes stricter."""
     values: dict[str, list[ConfigValue]] = {key: [] for key in BROKER_NAMES.keys() & changes.keys()}
+    keeps, is_stricter = await keeps_old_records(cluster), False
     for each in sorted(cluster.metadata.brokers):
         if node in (None, each):
-            (layers,) = await _fetch_layers(cluster, BROKER_RESOURCE, [str(each)], values, each)
-            for key, found in values.items():
-                changed = _changed_layers(layers.get(key, {}), OF_NODES if node is None else OF_NODE, changes[key])
-                found.append(_value_in_force(BROKER_NAMES[key], changed))
+            for key, layers in (await _fetch_broker_layers(cluster, each, values)).items():
+                changed = _changed_layers(layers, OF_NODES if node is None else OF_NODE, changes[key])
+                values[key].append(value := _value_in_force(BROKER_NAMES[key], changed))
+                is_stricter |= _may_delete_more(_value_in_force(value.name, layers), value, keeps)
+    if not is_stricter:
+        return {}, set()
     defaults = [min(found, key=_rank_by_safety) for found in values.values() if found]
-    names = [topic.name for topic in await Admin(cluster).topics() if not topic.internal]
-    keeps, limits = await keeps_old_records(cluster), {}
+    asked = min(cluster.metadata.brokers, default=None)
+    listed, topics = await list_all_topics(cluster, asked), await Admin(cluster).topics()
+    if hidden := listed.difference(topic.name for topic in topics):
+        hidden &= await list_all_topics(cluster, asked)  # the others were deleted meanwhile
+    names, limits = [topic.name for topic in topics if not topic.internal], {}
     for name, before in zip(names, await _fetch_layers(cluster, TOPIC_RESOURCE, names, DEFAULTS, node), strict=True):
         old = {key: _value_in_force(key, before.get(key, {})) for key in DEFAULTS}
         new = old | {value.name: value for value in defaults if OF_TOPIC not in before.get(value.name, {})}
         limits[name] = Limits(_parse_limits(old, keeps), _parse_limits(new, keeps))
-    return limits
+    return limits, hidden
 
 
 async def predict_mirror_deletions(cluster: Cluster, name: str) -> list[str]:
@@ -197,13 +212,19 @@ async def _fetch_layers(
     return found
 
 
+async def _fetch_broker_layers(cluster: Cluster, node: int, keys: Collection[str]) -> dict[str, Layers]:
+    (found,) = await _fetch_layers(cluster, BROKER_RESOURCE, [str(node)], [*keys, *UNITS_MS], node)
+    found[BROKER_AGE] = next(filter(None, map(found.get, (BROKER_AGE, *UNITS_MS))), {})
+    return {key: found.get(key, {}) for key in keys}
+
+
 def _parse_layers(row: apis.DescribeConfigsResourceResult) -> Layers:
-    layers = {
-        other.source: str(int(other.value) * UNITS_MS[other.name]) if other.name in UNITS_MS else other.value
-        for other in reversed(row.synonyms)
-        if other.value is not None
+    values = [(other.name, other.source, other.value) for other in reversed(row.synonyms)]
+    return {
+        source: str(int(value) * UNITS_MS[name]) if name in UNITS_MS else value
+        for name, source, value in [*values, (row.name, row.config_source, row.value)]
+        if value is not None
     }
-    return layers if row.value is None else layers | {row.config_source: row.value}
 
 
 def _changed_layers(layers: Layers, source: int, value: str | None) -> Layers:
@@ -216,12 +237,20 @@ def _value_in_force(name: str, layers: Layers) -> ConfigValue:
     return ConfigValue(name, value, SOURCES.get(source, "unknown"))
 
 
+def _may_delete_more(old: ConfigValue, new: ConfigValue, keeps: bool) -> bool:
+    """Whether some topic could lose records by this change of a default."""
+    if old.name == "cleanup.policy":
+        return any(word in (new.value or "") and word not in (old.value or "") for word in ("compact", "delete"))
+    before = -1 if keeps and is_unchosen(old) else parse_limit(old.value)
+    return old != new and _is_stricter(before, parse_limit(new.value))
+
+
 def _rank_by_safety(setting: ConfigValue) -> tuple[float, bool]:
     """The lower, the more it deletes. Nodes may differ, and any of them may lead."""
-    text = (setting.value or "").strip()
     if setting.name == "cleanup.policy":
-        return -len(text), False
-    return int(text) if text.isdecimal() else math.inf, is_unchosen(setting)
+        return -len((setting.value or "").strip()), False
+    limit = parse_limit(setting.value)
+    return limit if limit >= 0 else math.inf, is_unchosen(setting)
 
 
 def _parse_limits(settings: Mapping[str, ConfigValue], keeps: bool) -> Retention:

@@ -169,6 +169,8 @@ def retention_to_keep(source: TopicState, here: TopicState, defaults: Mapping[st
 
 def format_short_default_note(source: TopicState, here: TopicState | None, defaults: Mapping[str, str]) -> str:
     """A warning for a copy without a retention of its own, if this cluster's default is shorter than the source's."""
+    if "delete" not in source.settings.get(POLICY, "delete"):
+        return ""
     for name in (source.unchosen & defaults.keys()).difference(here.own if here else ()):
         if _parse_retention_limit(defaults[name]) < _parse_retention_limit(source.settings[name]):
             return (

@@ -84,12 +84,19 @@ def looks_unchosen(name: str, value: str | None) -> bool:
     return (name, value) == (AGE, SEVEN_DAYS)
 
 
+def parse_limit(value: str | None) -> int:
+    """The number in a setting; -1 if it is negative or no number."""
+    try:
+        return max(int(value or ""), -1)
+    except ValueError:
+        return -1
+
+
 def parse_retention(settings: Mapping[str, str | None], *, is_minimum: bool = False) -> Retention:
     """The limits in a topic's settings. ``is_minimum``: its time is unchosen, on brokers that then keep records."""
 
     def read_limit(name: str, policy: str, default: str = "") -> int:
-        value = (settings.get(name) or default).strip()
-        return int(value) if value.isdecimal() and policy in (settings.get("cleanup.policy") or "") else -1
+        return parse_limit(settings.get(name) or default) if policy in (settings.get("cleanup.policy") or "") else -1
 
     is_tiered = (settings.get("remote.storage.enable") or "").strip().lower() == "true"
     age_ms = -1 if is_minimum and is_tiered else read_limit(AGE, "delete")

@@ -8,6 +8,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,11 +17,14 @@ from logeion import Acl
 from logeion.cli.backups import archive, due
 from logeion.cli.kit.common import USAGE, run_with_cluster_client
 from logeion.client.admin import deletions, retention
-from logeion.client.admin.admin import ConfigValue
+from logeion.client.admin.admin import BROKER_RESOURCE, ConfigValue
 from logeion.client.admin.retention import Disk, is_any_disk_crowded, is_unchosen, parse_retention
+from logeion.client.net.cluster import Cluster
 from logeion.client.net.connection import Connection
+from logeion.console.jobs import STATUS_PREFIX
 from logeion.testing import Broker, broker
 from logeion.testing.secured import secured_broker
+from logeion.wire import apis
 from tests.harness.in_process import run, values
 from tests.harness.secured import profile
 
@@ -129,6 +133,7 @@ def test_a_node_tells_its_room_as_df_counts_it(node: Broker) -> None:
     [
         (FOR_EVER, "abc", "--set retention.ms=6m", "at 2 offsets, which are older than 6 minutes"),
         (FOR_EVER, "abc", "--set retention.ms=20d", "at 1 offset, which are older than 20 days"),
+        (FOR_EVER, "abc", "--set retention.ms=+1000", "which are older than 1 second"),
         (FOR_EVER, "abc", "--set retention.ms=180d", ""),
         (FOR_EVER, "abc", "--set retention.ms=9223372036854775807", ""),
         (FOR_EVER, "abc", "--unset retention.ms", ""),
@@ -208,6 +213,37 @@ def test_a_team_needs_only_its_topic_and_is_asked_about_what_it_cannot_check() -
         assert "add --yes" in run("topic", "config", "t", "--set", "cleanup.policy=compact", *ada, code=USAGE)
 
 
+@pytest.mark.second_tier
+def test_cluster_config_asks_about_hidden_topics_only_if_a_default_becomes_stricter() -> None:
+    with secured_broker() as node, logeion.connect(**node.admin) as client:
+        change = ("cluster", "config", *profile(node, node.user("ops")), "--set")
+        client.admin.create_acls([Acl("ops", "alter_configs", "cluster")])
+        client.producer().send("t", b"value", b"key").result()
+        for setting in ("log.retention.ms=30d", "log.retention.bytes=1GB", "log.cleanup.policy=compact"):
+            assert "that this user may not describe may lose records" in run(*change, setting, code=USAGE)
+        run(*change, "log.retention.ms=30d", "--yes")
+        run(*change, "log.retention.ms=60d")
+        client.admin.create_acls([Acl("ops", "describe", "topic", "t")])
+        assert "could not be checked" in run(*change, "log.retention.ms=30d", code=USAGE)
+        run(*change, "log.retention.ms=-1")
+
+
+@pytest.mark.second_tier
+def test_a_default_that_kafka_has_in_hours_counts(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    fetch_layers = deletions._fetch_layers
+
+    async def describe_as_kafka(cluster: Cluster, kind: int, *more: Any) -> list[dict[str, deletions.Layers]]:
+        """With log.retention.hours=24, Kafka lists no default for a topic, and no value for log.retention.ms."""
+        if kind == BROKER_RESOURCE:
+            hours = apis.DescribeConfigsResourceResult(name="log.retention.hours", value="24", config_source=4)
+            return [{"log.retention.ms": {}, hours.name: deletions._parse_layers(hours)}]
+        return [found | {"retention.ms": {1: "-1"}} for found in await fetch_layers(cluster, kind, *more)]
+
+    monkeypatch.setattr(deletions, "_fetch_layers", describe_as_kafka)
+    said = shop.run("topic", "config", shop.topic(FOR_EVER, 3), "--unset", "retention.ms", code=USAGE)
+    assert "older than 1 day" in said
+
+
 def restore(shop: Shop, folder: Path, name: str, new: str, *more: str, code: int = 0) -> str:
     return shop.run("backup", "restore", folder, f"{name}={name}-{new}", *more, code=code)
 
@@ -236,6 +272,16 @@ def test_a_restore_asks_if_its_records_would_go_at_once(
     assert "older than 7 days" in restore(shop, tmp_path, name, "lost", code=USAGE)
     assert f"{name}-lost" not in {topic.name for topic in shop.admin.topics()}
     assert "2 records" in restore(shop, tmp_path, name, "lost", "--yes")
+
+
+@pytest.mark.second_tier
+def test_a_restore_does_not_ask_about_old_heartbeats(shop: Shop, other: Shop, tmp_path: Path) -> None:
+    shop.admin.create_topic(name := f"{STATUS_PREFIX}billing", partitions=1, configs={"retention.ms": "-1"})
+    with logeion.connect(shop.node.bootstrap) as client:
+        client.producer().send(name, b"{}", timestamp_ms=int(time.time() * 1000) - DAY).result()
+    shop.run("backup", "create", tmp_path, name)
+    said = other.run("backup", "restore", tmp_path, "-c", "retention.ms=1h")
+    assert "1 record" in said and "warning" not in said
 
 
 @pytest.mark.second_tier

@@ -457,6 +457,8 @@ def test_a_retention_stays_chosen_or_unchosen(
     assert bool(mirror_rules.format_short_default_note(source, here, days(default_days))) == (
         (default_days, own_days) == (1, None)
     )
+    compacted = mirror_rules.with_settings(source, {"cleanup.policy": "compact"})
+    assert not mirror_rules.format_short_default_note(compacted, here, days(default_days))
 
 
 def test_the_source_tells_whether_its_seven_days_are_chosen(pair: Pair) -> None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from logeion.cli.kit.common import format_count
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
+from logeion.client.admin.all_topics import list_all_topics
 from logeion.client.admin.health import Health, evaluate_health
 from logeion.client.admin.mirrors import describe_all_mirrors
 from logeion.client.admin.operations import Operations, PartitionState
@@ -26,7 +27,7 @@ from logeion.errors import (
 )
 from logeion.wire.apis import DescribeTiersResponse
 
-from .survey import BROKER_EPOCH, fetch_node_setting, list_all_topics
+from .survey import BROKER_EPOCH, fetch_node_setting
 
 
 async def check_health(

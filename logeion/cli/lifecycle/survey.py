@@ -4,26 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, format_count
 from logeion.cli.kit.hints import format_cli_command
-from logeion.client.admin.admin import TOPIC_RESOURCE, Admin
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.all_topics import list_all_topics
 from logeion.client.admin.departures import retry_if_broker_leaves
 from logeion.client.admin.operations import NodeState, Operations, PartitionState, Reassignment
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import add_missing_permission
 from logeion.client.positions import TopicPartition
-from logeion.errors import KafkaError, UnsupportedVersionError
-from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse
-from logeion.wire.errors import for_code
+from logeion.errors import KafkaError
 
 from .planner import Layout, Move, Racks
 
 CORDONED = "cordoned.log.dirs"
 # A read-only setting of a node. It changes with each start.
 BROKER_EPOCH = "logeion.broker.epoch"
-LIST_CONFIG_RESOURCES = 74
 
 
 class Survey(NamedTuple):
@@ -149,19 +146,3 @@ async def _survey_cluster_once(cluster: Cluster) -> Survey:
     cordoned = {node for node, mark in zip(running, marks, strict=True) if mark}
     under_way = {where: reassignment for where, reassignment in under_way.items() if where in partitions}
     return Survey(nodes, cordoned, partitions, under_way, sorted(voter.node for voter in quorum.voters), quorum.leader)
-
-
-async def list_all_topics(cluster: Cluster, node: int | None) -> set[str]:
-    """The topics, also those that ACLs hide from Metadata."""
-    request = ListConfigResourcesRequest(resource_types=[TOPIC_RESOURCE])
-    try:
-        if node is None or not (await cluster.connection(node)).negotiated_version(LIST_CONFIG_RESOURCES):
-            return set()
-    except UnsupportedVersionError:
-        return set()
-    answer = cast(ListConfigResourcesResponse, await cluster.call(LIST_CONFIG_RESOURCES, request, node=node))
-    if answer.error_code:
-        raise add_missing_permission(
-            for_code(answer.error_code)("the cluster refuses to list all topics"), "DESCRIBE_CONFIGS"
-        )
-    return {resource.resource_name for resource in answer.config_resources}
