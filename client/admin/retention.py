@@ -7,6 +7,7 @@ them in its store. Apache Kafka and Logeion 0.6.0 describe that default in the s
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
@@ -26,6 +27,8 @@ ASK_S = 10.0
 BROKER_S = 3.0
 # Younger records are not checked, so that a writer of new records never asks for settings.
 CHECKED_AGE_MS = 60_000
+# A long run of old records can fill a disk, so its writer asks again after this time.
+DISKS_AGAIN_S = 30.0
 _UNITS_MS = {"day": 86_400_000, "hour": 3_600_000, "minute": 60_000, "second": 1000, "millisecond": 1}
 
 
@@ -178,6 +181,7 @@ class DueRecords:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._retentions: dict[str, Retention | None] = {}  # None: no record of the topic causes a warning
+        self._is_crowded, self._ask_disks_at = False, 0.0
 
     async def warning_if_past_retention(self, topic: str, age_ms: int) -> str | None:
         """The warning for a record of this age, at most once for each topic."""
@@ -188,12 +192,18 @@ class DueRecords:
         found = self._retentions[topic]
         if found is None or found.by_arrival or not 0 <= found.age_ms < age_ms:
             return None
-        self._retentions[topic] = None
-        if found.is_minimum and not is_any_disk_crowded(await fetch_disks(self._cluster)):
+        if found.is_minimum and not await self._is_any_disk_crowded():
             return None
+        self._retentions[topic] = None
         age, limit = (timedelta(seconds=span_ms // 1000) for span_ms in (age_ms, found.age_ms))
         crowded = " and a disk is over half full," if found.is_minimum else ""
         return (
             f"records for {topic} are older ({age}) than its retention ({limit}),{crowded} so the brokers may delete "
             f"them within minutes; to keep them: logeion topic config {topic} --set retention.ms=-1"
         )
+
+    async def _is_any_disk_crowded(self) -> bool:
+        if (now := time.monotonic()) >= self._ask_disks_at:
+            self._ask_disks_at = now + DISKS_AGAIN_S
+            self._is_crowded = is_any_disk_crowded(await fetch_disks(self._cluster))
+        return self._is_crowded

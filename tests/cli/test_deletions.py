@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import signal
 import tempfile
 import time
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ import pytest
 import logeion
 from logeion import Acl
 from logeion.cli.backups import archive, due
-from logeion.cli.kit.common import USAGE, run_with_cluster_client
+from logeion.cli.kit.common import INTERRUPTED, USAGE, run_with_cluster_client
 from logeion.client.admin import deletions, retention
 from logeion.client.admin.admin import BROKER_RESOURCE, ConfigValue
 from logeion.client.admin.retention import Disk, is_any_disk_crowded, is_unchosen, parse_retention
@@ -25,6 +26,7 @@ from logeion.console.jobs import STATUS_PREFIX
 from logeion.testing import Broker, broker
 from logeion.testing.secured import secured_broker
 from logeion.wire import apis
+from tests.cli.terminals import at_terminal
 from tests.harness.in_process import run, values
 from tests.harness.secured import profile
 
@@ -305,3 +307,30 @@ def test_a_copy_of_old_records_warns_only_of_a_crowded_disk(shop: Shop) -> None:
     assert "warning" not in shop.run("topic", "copy", name, f"{name}-1")
     shop.room = 0
     assert "and a disk is over half full" in shop.run("topic", "copy", name, f"{name}-2")
+
+
+@pytest.mark.second_tier
+def test_a_writer_of_old_records_warns_once_when_the_disk_has_filled(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(retention, "DISKS_AGAIN_S", 0)
+    name, warned = shop.topic({}), []
+
+    async def write(cluster: Cluster) -> None:
+        records = retention.DueRecords(cluster)
+        for room in (10**12, 0, 0):
+            shop.room = room
+            warned.append(bool(await records.warning_if_past_retention(name, 8 * DAY)))
+
+    run_with_cluster_client(shop.node.bootstrap, 30, write)
+    assert warned == [False, True, False]
+
+
+@pytest.mark.second_tier
+def test_one_ctrl_c_ends_the_question_of_a_restore(shop: Shop, tmp_path: Path) -> None:
+    shop.run("backup", "create", tmp_path, name := shop.topic(FOR_EVER, 8))
+    words = ("backup", "restore", str(tmp_path), f"{name}={name}-2", "-c", "retention.ms=1d")
+    with at_terminal(*words, "-b", shop.node.bootstrap) as session:
+        session.sees("[y/N]")
+        session.process.send_signal(signal.SIGINT)
+        assert session.ends() == INTERRUPTED

@@ -183,7 +183,8 @@ def confirm_or_abort(question: str, yes: bool, *, unattended: bool) -> None:
     if yes or (unattended and not stdin_is_terminal()):
         return
     try:
-        agreed = sys.stdin is not None and click.confirm(question, err=True)
+        with _interrupted_at_once():
+            agreed = sys.stdin is not None and click.confirm(question, err=True)
     except click.Abort:
         if stdin_is_terminal():
             raise
@@ -192,6 +193,18 @@ def confirm_or_abort(question: str, yes: bool, *, unattended: bool) -> None:
         if stdin_is_terminal():
             raise click.Abort
         raise click.UsageError(f"{question} This needs a confirmation: add --yes")
+
+
+@contextlib.contextmanager
+def _interrupted_at_once() -> Iterator[None]:
+    """Within ``asyncio.run``, a first Ctrl-C only cancels the task, and a prompt would go on waiting."""
+    import signal
+    import threading
+
+    with contextlib.ExitStack() as stack:
+        if threading.current_thread() is threading.main_thread() and callable(signal.getsignal(signal.SIGINT)):
+            stack.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
+        yield
 
 
 def create_cluster_client(bootstrap: str, timeout_s: float, profile: profiles.Profile | None = None) -> Cluster:
