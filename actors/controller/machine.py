@@ -300,7 +300,7 @@ class ControllerMachine:
         same = known is not None and known.incarnation == request.incarnation and not moved
         records: list[MetadataRecord] = []
         if not same:
-            safety.check_node_file(image, node, request.safety, request.lacks_acls)
+            self._check_node_file(request, now)
             records += self._fence_restarted_together(node)
             records += self._apply_records(
                 brokers.remove_from_partitions(image, [node], brokers.surviving_log_state(known, request))
@@ -330,6 +330,16 @@ class ControllerMachine:
             records += self._apply_records(safety.record_node_settings(image, node, request.safety))
         self._sessions.on_node_registered(node, now)
         return Decision(records, m.NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
+
+    def _check_node_file(self, request: m.RegisterNode, now: float) -> None:
+        """A refusal ends the node. So it waits for the first heartbeats of nodes that may start with mended files."""
+        try:
+            safety.check_node_file(self.image, request.node, request.safety, request.lacks_acls)
+        except errors.InvalidConfigError as error:
+            unheard = self.image.brokers.keys() - self.followed.keys() - {request.node}
+            if any(self._sessions.is_alive(node, now) for node in unheard):
+                raise errors.BrokerNotAvailableError("the other nodes have not reported their files yet") from error
+            raise
 
     def _fence_restarted_together(self, node: int) -> list[MetadataRecord]:
         """Let the nodes of a starting cluster leave the ISRs together (docs/internals/replication.md, C2).

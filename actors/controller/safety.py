@@ -43,8 +43,8 @@ def check_node_file(image: MetadataImage, node: int, file: Mapping[str, str], la
     # A node's own last value counts too. Else a cluster whose files differ since an upgrade could never start again.
     if policy not in known.values() and (others := [other for other in known if other != node]):
         raise errors.InvalidConfigError(
-            f"node {node} has {POLICY}={policy}, but node {others[0]} has {known[others[0]]}: give it the same "
-            f"in topics.configs. To change all nodes, first run "
+            f"node {node} has {POLICY}={policy}, but node {others[0]} last ran with {known[others[0]]}: give it the "
+            f"same in topics.configs. To change all nodes, start them with the old value, and first run "
             f"`logeion cluster config --set {TOPIC_CONFIGS[POLICY].broker}={policy}`"
         )
 
