@@ -21,7 +21,16 @@ from logeion.wire.mirrors import PROMOTED
 from .deleted import DeletedTopics
 from .entry import MetadataEntry
 from .mirrors import CopyProgress, MirrorChanged, MirrorDeleted, MirrorStop
-from .safety import SAFETY, SAFETY_VERSION, Adopted, files_by_node, longest_retentions, safest_settings, values_by_node
+from .safety import (
+    SAFETY,
+    SAFETY_VERSION,
+    SHARED,
+    Adopted,
+    files_by_node,
+    longest_retentions,
+    safest_settings,
+    values_by_node,
+)
 from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 from .tiers import TierEnded, TierRecord, TierRemoved, TierStarted
 
@@ -582,7 +591,9 @@ class MetadataImage:
         return found
 
     def shared_settings(self) -> dict[str, Adopted]:
-        """For operators: ``safety``, and the ``retentions`` that are in force. Empty below ``safety.version`` 1."""
+        """For operators: ``safety``, and the ``retentions`` that all nodes use. Empty below ``safety.version`` 1."""
+        if SHARED not in self.config_overrides(SAFETY, ""):
+            return self.safety
         used = {key: setting for key, setting in self.retentions.items() if setting.value == self.defaults[key]}
         return {**self.safety, **used} if self.safety else {}
 

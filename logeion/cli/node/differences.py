@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from logeion.actors.metadata.safety import FLUSH, MIN_ISR, POLICY, RANKS, RETENTIONS, SAFETY_VERSION, format_nodes
+from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, RETENTIONS, SAFETY_VERSION, format_nodes
 from logeion.actors.settings.as_typed import normalize_value
 from logeion.cli.node.diagnosis import Finding
 from logeion.log.config import TOPIC_CONFIGS
@@ -32,8 +32,8 @@ def find_setting_differences(described: Mapping[int, Mapping[str, str]]) -> Iter
     if adopted:
         yield Finding("cluster", "safety", "ok", f"all nodes use {adopted}")
     for key in (*TOPIC_CONFIGS, *COMPARED):
-        if key in (*RETENTIONS, POLICY):
-            continue  # the cluster itself reconciles these
+        if key in RETENTIONS and len({described[node].get(f"log.{key}") for node in files}) < 2:
+            continue  # the nodes share one value, which those of an upgraded cluster may not do yet
         nodes: dict[str, list[int]] = defaultdict(list)
         for node, file in files.items():
             if key in file:

@@ -11,6 +11,7 @@ from logeion.actors.metadata.safety import POLICY, RANKS, format_settings, setti
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.log.config import LogConfig
 from logeion.wire.acls import Operation, PatternType, Permission, ResourceType
+from logeion.wire.errors import BrokerNotAvailableError, InvalidConfigError
 from tests.actors.controller.controller_world import World, refused
 from tests.actors.controller.test_safety import configure, report
 
@@ -114,7 +115,7 @@ def test_an_upgraded_cluster_spreads_a_short_retention_only_after_its_files_have
     cluster = Files(short, None, key=key, old=True)
     cluster.restart(1, short)
     cluster.restart(2, None)
-    assert cluster.used == [short, None]
+    assert cluster.used == [short, None] and key not in cluster.image(1).shared_settings()
     cluster.restart(2, short)
     cluster.restart(2, None)
     assert cluster.used == [short, short]
@@ -145,7 +146,7 @@ def test_a_node_with_another_cleanup_policy_is_refused_and_leaves_no_trace() -> 
     written = len(cluster.world.log)
     for node in (2, 3):
         answer = cluster.world.register(node, safety=settings_to_report({POLICY: "compact"}))
-        assert f"node {node} has cleanup.policy=compact, but node 1 has delete" in answer.reason
+        assert f"node {node} has cleanup.policy=compact, but node 1 last ran with delete" in answer.reason
         assert "cluster config --set log.cleanup.policy=compact" in answer.reason
     assert len(cluster.world.log) == written
 
@@ -154,6 +155,17 @@ def test_two_nodes_that_register_together_are_compared_too() -> None:
     world = World(0)
     world.register(1, safety=settings_to_report({}))
     refused(world.register(2, safety=settings_to_report({POLICY: "compact"})))
+
+
+def test_a_refusal_waits_for_a_node_that_may_start_with_a_mended_file_but_only_for_one_session() -> None:
+    cluster = Files("compact", key=POLICY)
+    world, plain = cluster.world, settings_to_report({})
+    world.machine.begin_leading(world.now)
+    assert world.register(2, safety=plain).code == BrokerNotAvailableError.code
+    world.now += 60
+    assert world.register(2, safety=plain).code == InvalidConfigError.code
+    cluster.restart(1, None)
+    cluster.restart(2, None)
 
 
 def test_the_cleanup_policy_changes_on_a_single_node_and_by_a_value_for_all_nodes() -> None:
