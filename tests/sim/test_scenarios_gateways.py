@@ -70,7 +70,9 @@ def test_a_fetch_ends_at_the_watermark_in_the_file_and_in_the_tail() -> None:
     client.fetch(1)
     client.produce()
     stage.follower(stage.followers()[0]).freeze()
-    assert isinstance(stage.append(stage.leader()), m.Appended)
+    # Only a batch that has passed the gateway is in its tail.
+    client.send(stage.batch(-1, -1, 1), 0, client._stay)
+    stage.pause(0.01)
     assert client.fetch(1) == client.fetch(0) == 2
 
 
