@@ -1,10 +1,11 @@
-# One command each. `make` alone lists them. Only Python >= 3.11 with venv, make and git are needed for install, test and demo.
+# One command each. `make` alone lists them. Only Python >= 3.14 with venv, make and git are needed for install, test and demo.
 SHELL := /bin/bash
 .DELETE_ON_ERROR:
 .DEFAULT_GOAL := help
 
-PYTHON ?= $(shell for p in python3 python3.14 python3.13 python3.12 python3.11 python3.15 python; do \
-	$$p -c 'import sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && { echo $$p; break; }; done)
+# .python-version stays at 3.14 until lz4 and rocksdict, which the second tier needs, have wheels for 3.15.
+PYTHON ?= $(shell for p in python$(shell cat .python-version) python3 python3.15 python; do \
+	$$p -c 'import sys, venv; sys.exit(sys.version_info < (3, 14))' 2>/dev/null && { echo $$p; break; }; done)
 VENV := .venv
 BIN := $(VENV)/bin
 PY := $(BIN)/python
@@ -38,7 +39,7 @@ endif
 # A tree without symbolic links gets them back, because the compiler and the checks follow them.
 # The arguments: what to say, the extra, the stamps that then hold, and options of pip.
 define install
-@test -n "$(PYTHON)" || { echo "no Python >= 3.11 with venv found; try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
+@test -n "$(PYTHON)" || { echo "no Python >= 3.14 with venv found; try: make PYTHON=/path/to/python3.14" >&2; exit 1; }
 @echo "installing $(1) into $(VENV)"
 @for name in actors client; do test -d logeion/$$name || ln -sf ../$$name logeion/$$name; done
 @test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)

@@ -28,7 +28,7 @@ RECORD = "build.json"
 LIBRARY = "logeion._compiled.hot__mypyc"
 DECODER, ENCODER = CLIENT_MODULES = "logeion.wire.record_decoder", "logeion.wire.record_encoder"
 SUFFIX: str = EXTENSION_SUFFIXES[0]
-NEWEST_PYTHON = (3, 14)
+NEWEST_PYTHON = (3, 15)
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
 _SEEN = ("actors", "admin_api", "builds", "console", "host", "log", "wire")
 

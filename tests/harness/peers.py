@@ -198,11 +198,11 @@ def fetch_program(package: str, program: Path) -> None:
 
 # Clients whose pins clash with those of others: an environment each. Only bench/streams.py fetches bytewax.
 ENVIRONMENTS = {
-    "faststream": "faststream[kafka]==0.7.8",
-    "quixstreams": "quixstreams==3.28.1",
+    "faststream": "faststream[kafka]==0.7.9",
+    "quixstreams": "quixstreams==3.28.2",
     "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
-    "ddtrace": "ddtrace==4.16.1 opentelemetry-api==1.45.1",
-    "datadog-checks": "datadog-checks-base[deps]==38.5.0",
+    "ddtrace": "ddtrace==4.18.1 opentelemetry-api==1.46.2",
+    "datadog-checks": "datadog-checks-base[deps]==38.7.0",
     "old-asgiref": "asgiref==3.8.1",  # the oldest that Django 5.2 allows
 }
 

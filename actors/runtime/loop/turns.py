@@ -13,7 +13,7 @@ from time import monotonic
 from typing import Any, Final, final
 
 # ``_Turns`` uses private attributes of asyncio. `make matrix` has tried them up to this Python.
-_NEWEST_PYTHON: Final = (3, 14)
+_NEWEST_PYTHON: Final = (3, 15)
 _EPOLLIN: Final = 1
 _EPOLLOUT: Final = 4
 _WAIT_MAX_S: Final = 3600.0
