@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from inspect import iscoroutinefunction
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from .lanes.alarm import Alarm
 from .lanes.lane import Lane, refuse_unknown_message
@@ -16,12 +16,12 @@ from .lanes.stream import Frame
 from .lanes.tasks import spawn
 from .messages import AnyMessage, Message
 
-T = TypeVar("T")
 Answer = Message | None
-Handler = TypeVar("Handler", bound=Callable[[Any, Lane, int, Any], Answer | Coroutine[Any, Any, Answer]])
 
 
-def handles(*types: type[Message]) -> Callable[[Handler], Handler]:
+def handles[Handler: Callable[[Any, Lane, int, Any], Answer | Coroutine[Any, Any, Answer]]](
+    *types: type[Message],
+) -> Callable[[Handler], Handler]:
     """Mark a method ``(self, lane, request, message)`` as the handler of these message types.
 
     A message that the handler returns is the answer. A handler that returns None answers later, by ``lane.reply``, or
@@ -59,7 +59,7 @@ class Component:
 
     # Tasks and timers
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run the coroutine as a task."""
         task = spawn(self.loop, work)
         self.tasks[task] = None

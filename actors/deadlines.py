@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 # Dropped notes keep their entries in the heap, until they outnumber the other notes by more than ``SLACK``.
 SLACK = 1_024
 
 
-class Deadlines(Generic[T]):
+class Deadlines[T]:
     """The deadlines of many items. Only ``deadline_of`` counts: it gives an item's deadline, or None.
 
     Each new deadline must be noted. A note whose deadline has changed since is dropped when its turn comes.

@@ -253,7 +253,11 @@ def tables(rounds: Rounds) -> str:
                 if figures["flaw"]
             ]
         ratios += [
-            [f"{ours} / {theirs}", load, *map(report.ratio, medians[ours][: len(compared)], medians[theirs])]
+            [
+                f"{ours} / {theirs}",
+                load,
+                *map(report.ratio, medians[ours][: len(compared)], medians[theirs], strict=False),
+            ]
             for ours in medians
             for theirs in rivals_of(ours)
             if theirs in medians

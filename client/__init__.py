@@ -21,7 +21,6 @@ if __name__ == "client":
 from .admin.admin import Admin as Admin
 from .aio.connecting import Client as Client
 from .aio.connecting import connect as connect
-from .asyncio_copies import adopt_errors_of_futures as _adopt_errors_of_futures
 from .consumer.consumer import Consumer as Consumer
 from .net.cluster import Cluster as Cluster
 from .positions import Start as Start
@@ -29,8 +28,6 @@ from .positions import TopicPartition as TopicPartition
 from .producer.producer import Delivery as Delivery
 from .producer.producer import Producer as Producer
 from .producer.producer import RecordMetadata as RecordMetadata
-
-_adopt_errors_of_futures()
 
 # A pickle names the module of each class. Up to release 0.2.0 the modules of these values had no folder.
 for _folder, _name in (

@@ -31,7 +31,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
 from numbers import Real
 from types import NoneType, UnionType
-from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -39,14 +39,12 @@ from .errors import ArgumentError
 from .time_units import HINT
 from .topics import Topic
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 _LISTS = (Iterable, Collection, Sequence, list)
 _WORDS: dict[object, str] = {NoneType: "None", bool: "True or False", int: "a whole number", float: "a number"}
 _WRONG = object()
 
 
-def with_argument_checks(target: F) -> F:
+def with_argument_checks[F: Callable[..., Any]](target: F) -> F:
     """Makes a function pass each argument through ``coerce_argument``, but for ``**settings`` and ``cluster``.
 
     The first has its own check. The second is the connection, which the client passes itself.

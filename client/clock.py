@@ -13,9 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from types import BuiltinFunctionType, TracebackType
-from typing import Any, Protocol, TypeVar
-
-F = TypeVar("F", bound=asyncio.Future[Any])
+from typing import Any, Protocol
 
 # Seconds since some moment in the past.
 now: Callable[[], float]
@@ -145,7 +143,7 @@ def timeout(delay_s: float | None) -> timeout_at:
     return timeout_at(None if delay_s is None else now() + delay_s)
 
 
-async def wait_first_done(tasks: Iterable[F], timeout_s: float | None) -> tuple[set[F], set[F]]:
+async def wait_first_done[F: asyncio.Future[Any]](tasks: Iterable[F], timeout_s: float | None) -> tuple[set[F], set[F]]:
     """(done tasks, other tasks), once one task is done or ``timeout_s`` seconds have passed."""
     waited = set(tasks)
     try:

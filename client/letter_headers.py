@@ -99,7 +99,7 @@ def parse_origin(headers: Sequence[tuple[str, bytes | None]]) -> Origin | None:
     try:
         place, offset = TopicPartition(notes["topic"].decode(), int(notes["partition"])), int(notes["offset"])
         group = notes["group"].decode() if "group" in notes or prefix == QUEUE_PREFIX else None
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     # A tracer may add a header after those of a client's letter.
     before = headers if prefix == QUEUE_PREFIX else headers[:start]

@@ -101,7 +101,7 @@ def _die_after_interpreter() -> bool:
         libc = ctypes.CDLL(None)
         register = libc["__cxa_atexit"]
         steps = [(libc["fflush"], 0), (libc["raise"], int(signal.SIGTERM)), (libc["_exit"], EXIT_CODE)]
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return False
     return not any(register(function, ctypes.c_void_p(argument), None) for function, argument in reversed(steps))
 

@@ -13,7 +13,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextvars import ContextVar
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from .asyncio_exit import Commit, EventLoopExit
 from .errors import ClosedError
@@ -30,7 +30,6 @@ from .sigterm_watch import (
     stoppables,
 )
 
-T = TypeVar("T")
 _current_run: ContextVar[Stoppable | None] = ContextVar("logeion_run", default=None)
 # A generator shares the context of its loop's body, and the body's tasks inherit it. It must keep no consumer alive.
 _begun_loops: ContextVar[tuple[weakref.ref[Stoppable], ...]] = ContextVar("logeion_loops", default=())
@@ -124,7 +123,7 @@ class StoppableLoop(_Block):
         self._work.stop = partial(self._source.stop, self._home or asyncio.get_running_loop())
         super()._begin(owner)
 
-    def end_with(self, generator: T) -> T:
+    def end_with[T](self, generator: T) -> T:
         """Ends the loop when the program drops its asynchronous generator. asyncio closes that only later."""
         self._generator = weakref.ref(generator, self._on_generator_dropped)
         return generator

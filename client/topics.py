@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, get_args, overload
+from typing import TYPE_CHECKING, Any, Literal, get_args, overload
 
 import msgspec
 
@@ -32,14 +32,12 @@ from .positions import TopicPartition
 if TYPE_CHECKING:
     from typing_extensions import TypeForm
 
-K = TypeVar("K")
-V = TypeVar("V")
 Codec = Literal["json", "msgpack", "avro", "json-schema", "protobuf"]
 # Decodes a key or value whose schema is in a registry. It gets the record's headers, which may name the schema.
 ReadPart = Callable[[bytes, list[tuple[str, bytes | None]]], Any]
 
 
-class Record(msgspec.Struct, Generic[K, V], frozen=True):
+class Record[K, V](msgspec.Struct, frozen=True):
     """One record, with key and value decoded to the topic's types."""
 
     topic: str
@@ -73,7 +71,7 @@ class DecodeError(ClientError):
         self.raw = raw
 
 
-class Topic(Generic[K, V]):
+class Topic[K, V]:
     """A topic's name with the types of its keys and values.
 
     ``bytes`` are sent as they are, ``str`` as UTF-8. Other types are encoded by ``codec``: JSON or MessagePack, both by
@@ -383,6 +381,6 @@ def _allows_none(kind: Any) -> bool:
         return type(None) in union_members(kind)
     try:
         msgspec.convert(None, kind)
-    except (msgspec.ValidationError, TypeError):
+    except msgspec.ValidationError, TypeError:
         return False
     return True

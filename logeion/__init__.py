@@ -9,7 +9,6 @@
 
 from __future__ import annotations
 
-import gc
 import importlib
 import logging  # before our hook for forks: Python runs the newest hook first, and an import needs logging's lock
 import os
@@ -149,24 +148,13 @@ def _before_fork() -> None:
 
 def _wait_for_imports() -> None:
     for _ in range(round(_FORK_WAIT_S / _POLL_S)):  # not by the clock, which a test may have frozen
-        if not any(_is_importing(frame) for frame in _list_top_frames() if not _is_forking(frame)):
+        if not any(_is_importing(frame) for frame in sys._current_frames().values() if not _is_forking(frame)):
             return
         time.sleep(_POLL_S)
     logging.getLogger("logeion.client").warning(
         "this process forks while another thread still imports a module for Logeion, so the child may hang when it "
         "needs that module: fork before you start threads"
     )
-
-
-def _list_top_frames() -> list[FrameType]:
-    """Before Python 3.11.8, a garbage collection inside ``_current_frames`` can deadlock the whole process."""
-    if must_pause := sys.version_info < (3, 11, 8) and gc.isenabled():
-        gc.disable()
-    try:
-        return list(sys._current_frames().values())
-    finally:
-        if must_pause:
-            gc.enable()
 
 
 def _is_forking(frame: FrameType) -> bool:

@@ -89,7 +89,6 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = project(tmp_path_factory.mktemp("project"))
     make("sdist", folder)
     with tarfile.open(next(folder.glob("dist/*.tar.gz"))) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
         archive.extractall(folder / "sdist")
     (source,) = folder.glob("sdist/*")
     assert "FAILED" not in (said := make("wheel", source, LOGEION_BUILD="compiled")), said

@@ -149,26 +149,6 @@ def check_silent_exit(program, folder=None):
     assert (done.returncode, done.stderr) == (0, "")
 
 
-COLLECTED = """
-import gc, os, signal, threading, logeion
-signal.alarm(60)
-for allocations in range(1, 30):
-    gc.collect(0)
-    cycle = [threading.local()]  # freeing it takes the lock of the interpreter's list of threads
-    cycle.append(cycle)
-    del cycle
-    gc.set_threshold(allocations)
-    os.waitpid(os.fork() or os._exit(0), 0)
-    gc.set_threshold(700)
-assert gc.isenabled()
-"""
-
-
-@pytest.mark.second_tier
-def test_a_garbage_collection_at_any_moment_of_a_fork_is_harmless():
-    check_silent_exit(COLLECTED)
-
-
 @pytest.mark.second_tier
 def test_an_import_before_gevents_patches_leaves_the_executors_unloaded():
     """Up to gevent 26.7 their lock would stay a native one, on which two greenlets deadlock."""
@@ -222,7 +202,7 @@ logeion._HOMES, logeion._FORK_WAIT_S = types.SimpleNamespace(get=answers.get), 0
 body = {"__name__": "logeion.late", "logeion": logeion}
 thread = threading.Thread(target=exec, args=("hasattr(logeion, 'name')", body), daemon=True)
 thread.start()
-while not any(frame.f_code.co_name == "__getattr__" for frame in logeion._list_top_frames()):
+while not any(frame.f_code.co_name == "__getattr__" for frame in sys._current_frames().values()):
     time.sleep(0.001)
 logeion._before_fork()
 """

@@ -117,11 +117,6 @@ def test_compiled_code_catches_no_type_error() -> None:
     assert catching == {"logeion.wire.codec"}
 
 
-def test_the_product_sets_its_timeouts_with_asyncio_timeout() -> None:
-    """On Python 3.11, ``asyncio.wait_for`` loses a cancellation that comes with the result. The task then goes on."""
-    assert [path for path in sources() if in_product(path) and "asyncio.wait_for" in text_of(path)] == []
-
-
 def test_no_method_of_the_product_only_says_that_it_is_not_written() -> None:
     unwritten = [
         f"{path}:{node.lineno}"

@@ -171,6 +171,6 @@ def _decode_voters(batch: bytes, header: BatchHeader) -> tuple[VoterId, ...] | N
             return None
         if version == 0 and kind == _VOTERS:
             return _voters.decode(record.value or b"")
-    except (struct.error, msgspec.DecodeError):
+    except struct.error, msgspec.DecodeError:
         pass
     raise CorruptMessageError(f"the control batch at offset {header.base_offset} is none of ours")

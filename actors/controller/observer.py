@@ -82,7 +82,7 @@ class Observer(Component):
                     return await self._dial(host, port, on_message=on_message, on_closed=on_closed)
             except TimeoutError:
                 self._slow_dials += 1
-            except (OSError, LaneError):
+            except OSError, LaneError:
                 continue
         raise LaneError("no voter of the metadata quorum answers")
 

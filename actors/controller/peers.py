@@ -73,7 +73,7 @@ class PeerLanes(LanePool[int]):
         for host, port in self._addresses(node):
             try:
                 lane = verify_peer_node(node, await self._dial_port(host, port, on_message=self._on_message))
-            except (OSError, LaneError):
+            except OSError, LaneError:
                 continue
             if not lane.closed:
                 return lane

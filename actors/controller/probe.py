@@ -111,6 +111,6 @@ class Probe(Component):
                 return "ended" if await self._has_ended(host, port) else "runs"
             except ConnectionRefusedError:
                 result = "refused"
-            except (OSError, LaneError):
+            except OSError, LaneError:
                 return "failed"
         return result

@@ -6,16 +6,12 @@ finalised, and Kafka's format afterwards (``stored.py``). Old logs keep opening,
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import msgspec
 
 from ..messages import GroupProtocol, TopicPartitions
 
-S = TypeVar("S", bound=msgspec.Struct)
 
-
-def convert_struct(source: msgspec.Struct, kind: type[S], /, **others: object) -> S:
+def convert_struct[S: msgspec.Struct](source: msgspec.Struct, kind: type[S], /, **others: object) -> S:
     """A ``kind`` with these fields. Each further field that ``source`` has under the same name is taken from there."""
     same = {name: getattr(source, name) for name in kind.__struct_fields__ if name in source.__struct_fields__}
     return kind(**same | others)

@@ -35,7 +35,7 @@ def start_accepting_tcp(
         for _ in range(most):
             try:
                 sock, peer = listener.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
@@ -76,7 +76,7 @@ class Acceptor:
     def _accept_connection(self) -> None:
         try:
             sock, _ = self._sock.accept()
-        except (BlockingIOError, ConnectionAbortedError):
+        except BlockingIOError, ConnectionAbortedError:
             return
         if not peer_is_same_user(sock):
             log.warning("lane refused path=%s: the peer is another user", self._path)

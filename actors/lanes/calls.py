@@ -6,7 +6,6 @@ import asyncio
 from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from logeion.wire.buffers import Buffer
 
@@ -15,8 +14,6 @@ from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, encode_frame, payload_size, refusal_if_too_large
 from .multiplexer import Carried, Multiplexer
-
-Result = TypeVar("Result")
 
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024
@@ -211,6 +208,6 @@ class Calls:
             self._alarm.set_if_earlier(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))
 
 
-def future_result_setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
+def future_result_setter[Result](future: asyncio.Future[Result]) -> Callable[[Result], None]:
     """A callback that gives the future its result, unless the waiting task was cancelled."""
     return lambda result: None if future.done() else future.set_result(result)

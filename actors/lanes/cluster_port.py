@@ -278,7 +278,7 @@ class _Arrival:
     def _on_readable(self) -> None:
         try:
             data = self._sock.recv(self._need - len(self._data))
-        except (BlockingIOError, InterruptedError, ssl.SSLWantReadError):
+        except BlockingIOError, InterruptedError, ssl.SSLWantReadError:
             return
         except OSError as error:
             self._on_peer_disconnected(error.strerror or str(error))
@@ -347,7 +347,7 @@ class _Arrival:
             send_socket(self._inbox, self._sock, mark + self._target.decode(), welcome)
             if mark:
                 self._sock.send(welcome)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             loop.add_writer(self._inbox.fileno(), self._send_socket_to_actor)
         except OSError as error:
             self._send_refusal_and_close(handshake.NOT_THERE, f"no {self._target.decode()} here: {error.strerror}")

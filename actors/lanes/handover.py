@@ -65,7 +65,7 @@ class Inbox:
     def _receive_socket(self) -> None:
         try:
             data, descriptors, valid = receive_descriptors(self._sock, WELCOME_MAX, _FDS_MAX)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         if not valid or len(descriptors) != 1:
             log.warning("hand-over dropped path=%s valid=%s descriptors=%d", self._path, valid, len(descriptors))

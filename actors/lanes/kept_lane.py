@@ -29,7 +29,7 @@ async def dial_until_accepted(
     while True:
         try:
             lane = await dial()
-        except (OSError, LaneError):
+        except OSError, LaneError:
             pass  # not up yet, or just killed
         else:
             if not lane.closed and accepts(lane):
@@ -84,7 +84,7 @@ class KeptLane:
             again, self._began = True, self._loop.time()
             try:
                 lane = await self._dial(on_message=self._on_message, on_closed=self._on_lane_closed)
-            except (OSError, LaneError):
+            except OSError, LaneError:
                 continue  # not up yet, or just killed
             if not lane.closed:
                 self.lane, self._task = lane, None

@@ -191,7 +191,7 @@ class LaneTable:
             except FileNotFoundError:
                 os.symlink(self.path.name, self._pattern)
                 os.link(self._pattern, path, follow_symlinks=False)
-        except (OSError, NotImplementedError):
+        except OSError, NotImplementedError:
             # The file system may have no hard links, or no further one for this file.
             os.symlink(self.path.name, path)
 

@@ -9,9 +9,6 @@ import ssl
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import TypeVar
-
-T = TypeVar("T")
 
 # How long, and for how many reads, a refused peer may go on sending.
 LINGER_S, LINGER_READS = 1.0, 16
@@ -93,7 +90,7 @@ class NewConnection:
         else:
             self._step.add_done_callback(lambda _: self.sock.close())
 
-    async def _retry_while_blocked(self, call: Callable[[], T], *, writes: bool = False) -> T:
+    async def _retry_while_blocked[T](self, call: Callable[[], T], *, writes: bool = False) -> T:
         while True:
             try:
                 return call()

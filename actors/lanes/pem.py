@@ -80,6 +80,6 @@ def _is_same_or_issuer(signer: Certificate, other: Certificate) -> bool:
     try:
         if signer.subject != other.subject or signer.public_key() != other.public_key():
             other.verify_directly_issued_by(signer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True

@@ -7,7 +7,6 @@ import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from functools import partial
-from typing import Generic, TypeVar
 
 from ..messages import Message
 from .calls import QUEUED_MAX, OnReply, future_result_setter
@@ -15,7 +14,6 @@ from .errors import LaneBusy, LaneClosed, LaneError, NotReached
 from .lane import Lane, OnLane
 from .tasks import spawn
 
-Key = TypeVar("Key", bound=Hashable)
 OnError = Callable[[LaneError], object]
 
 # Limit for the messages of ``tell`` that wait for a dial. The oldest is dropped first.
@@ -32,7 +30,7 @@ class _Dialling:
         self.users: list[tuple[OnLane, OnError]] = []
 
 
-class LanePool(Generic[Key]):
+class LanePool[Key: Hashable]:
     """One lane for each key in use. ``dial(key)`` opens it, or raises ``OSError`` or ``LaneError``.
 
     Any other exception in a dial ends the actor.

@@ -72,5 +72,5 @@ class PortFile:
                 return int(file.suffix[1:]), self._supervisor
             port, supervisor = self._path.read_text(encoding="ascii").split()
             return int(port), int(supervisor)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0, 0

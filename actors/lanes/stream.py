@@ -187,7 +187,7 @@ class FrameStream:
                 else:
                     count = self._receive(_scratch_view if most == SCRATCH else _scratch_view[:most])
                     data = _scratch_view[:count]
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 break
             except OSError as error:
                 self.close(f"{error.strerror or error}")
@@ -312,7 +312,7 @@ class FrameStream:
             # Most messages leave at once and whole, without a place in the queue.
             try:
                 sent = self._try_send_immediately(parts, size)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 pass
             except OSError as error:
                 self._on_write_error(error)
@@ -376,7 +376,7 @@ class FrameStream:
             try:
                 sent = self._send_file(first) if isinstance(first, FileRange) else self._send_memory_buffers()
                 budget -= max(sent, CALL_BYTES)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 break
             except OSError as error:
                 self._on_write_error(error)

@@ -22,8 +22,6 @@ from .watched import Watched, read_configured_file
 CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
 VERSIONS: dict[str, ssl.TLSVersion] = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 _VERIFY = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
-# SSL_OP_ENABLE_KTLS, for which Python 3.11 has no name.
-_KERNEL_TLS = 1 << 3
 
 
 class _Plan(NamedTuple):
@@ -233,7 +231,7 @@ def _build_context(plan: _Plan, *, dials: bool) -> ssl.SSLContext:
         context.num_tickets = 0
     # A host's openssl.cnf may ask for kernel TLS. OpenSSL then repeats a write from the address of the first attempt,
     # which holds another connection's bytes by then (openssl/openssl#21202).
-    context.options &= ~_KERNEL_TLS
+    context.options &= ~ssl.OP_ENABLE_KTLS
     context.verify_mode = _VERIFY[plan.peer_auth]
     _load_certificate(context, plan)
     if plan.ca_file:

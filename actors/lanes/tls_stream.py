@@ -58,7 +58,7 @@ class TlsStream(FrameStream):
         """One record holds a small request. A read of a further one would fail, and that costs as much again."""
         try:
             data: bytes = self._tls.read(most)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
         if len(data) == most:
             self._schedule_pending_tls_read()
@@ -70,7 +70,7 @@ class TlsStream(FrameStream):
         try:
             while have < size and (count := read(size - have, room[have:])):
                 have += count
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             if not have:
                 raise BlockingIOError from None
         except OSError as error:
@@ -103,7 +103,7 @@ class TlsStream(FrameStream):
             return 0
         try:
             return self._tls.write(b"".join(parts))  # type: ignore[arg-type]  # none is a FileRange
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             return 0
 
     def _send_file(self, part: FileRange) -> int:
@@ -119,7 +119,7 @@ class TlsStream(FrameStream):
         try:
             while sent < size:
                 sent += write(data[sent : sent + RECORD])
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
         finally:
             if corked:

@@ -8,20 +8,18 @@ import os
 import stat
 import time
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
 
 from logeion.wire.errors import ConfigError
 
 log: logging.Logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 FILE_MAX = 1024 * 1024
 # Refused files are read again after this time, also without a change: a certificate may have become valid.
 AGAIN_S = 5.0
 
 
-class Watched(Generic[T]):
+class Watched[T]:
     """What ``load`` makes of some files. ``load`` raises ``ConfigError``, which only the constructor passes on.
 
     ``flaw`` says why peers would refuse a value. A value with a flaw never replaces one without.

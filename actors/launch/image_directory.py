@@ -119,7 +119,7 @@ def _has_node_data(directory: str) -> bool:
     try:
         with open(path / META, "rb") as file:
             head = file.read(4096)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except PermissionError:
         # Kafka's own volume may be unreadable too, and must not prevent the start.

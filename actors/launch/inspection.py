@@ -69,7 +69,7 @@ def last_registered_identity(data_dir: Path, node: int) -> identity.Identity | N
                 cluster_id = record.cluster_id
             elif isinstance(record, BrokerRegistered) and record.node == node:
                 directory_id = record.directory_id
-    except (OSError, LogeionError):
+    except OSError, LogeionError:
         return None
     return identity.Identity(node=node, directory_id=directory_id, cluster_id=cluster_id) if directory_id else None
 

@@ -95,7 +95,7 @@ def is_parent_of_nodes(directory: Path) -> bool:
     try:
         with open(directory / NODES, "rb") as file:
             return b'"cluster_ports"' in file.read(4096) or (directory / "node-1" / TREE_LOCK).exists()
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+    except FileNotFoundError, NotADirectoryError, IsADirectoryError:
         return False
 
 

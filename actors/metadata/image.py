@@ -10,7 +10,6 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from types import MappingProxyType
-from typing import TypeVar
 
 import msgspec
 
@@ -41,7 +40,6 @@ LOSS, HISTORY, UNREACHABLE = "loss", "history", "unreachable"
 # The topic configs that name its throttled replicas (KIP-73).
 THROTTLED = frozenset(("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"))
 
-T = TypeVar("T")
 
 Key = tuple[str, int]
 """A partition: its topic's id, and its number."""
@@ -693,7 +691,7 @@ def _metric_name(name: str) -> str:
     return name.replace(".", "_")
 
 
-def _add_or_discard(among: set[T], item: T, present: bool) -> None:
+def _add_or_discard[T](among: set[T], item: T, present: bool) -> None:
     if present:
         among.add(item)
     else:

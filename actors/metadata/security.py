@@ -6,14 +6,10 @@ These records are written only from level 1 of the feature ``security.version`` 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 import msgspec
 
 from .entry import MetadataEntry
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 Entity = tuple[tuple[str, str | None], ...]
 """What a quota is for: pairs of a type (``client-id``, ``ip``, ``user``) and a name, sorted by type. The name None is
@@ -168,7 +164,7 @@ def _stored_size(record: SecurityRecord) -> int:
     return encoded_size(record)
 
 
-def _set_or_delete_nested(tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:
+def _set_or_delete_nested[K, V](tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:
     table = tables.setdefault(outer, {})
     if value is None:
         table.pop(inner, None)

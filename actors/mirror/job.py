@@ -9,10 +9,7 @@ from ..component import Component
 
 
 class Job(Component):
-    """The first exception of a task cancels the other tasks, and ``wait`` raises it.
-
-    A TaskGroup before Python 3.13 loses a cancellation that comes with a failure. A promoted mirror would then go on.
-    """
+    """The first exception of a task cancels the other tasks, and ``wait`` raises it."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop)

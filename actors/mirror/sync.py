@@ -22,7 +22,7 @@ from logeion.client.admin.copies import wait_for_mirror_mark
 from logeion.client.admin.groups import GroupListing, list_groups
 from logeion.client.admin.mirror_rules import TopicState, format_first_names
 from logeion.client.admin.queues import ALTER_OFFSETS, SHARE
-from logeion.client.consumer.group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets, R
+from logeion.client.consumer.group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.errors import ClientError, error_from_code, said
 from logeion.client.net.cluster import Cluster
@@ -77,7 +77,7 @@ class _CheckedOffsets(GroupOffsets):
         super().__init__(cluster)
         self._check = check
 
-    async def call_coordinator_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def call_coordinator_once[R: Struct](self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         if api_key in (OFFSET_COMMIT, ALTER_OFFSETS):
             # All that may take long comes before the check.
             node = self.coordinators.pop(group) if group in self.coordinators else await self._find_coordinator(group)

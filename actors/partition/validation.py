@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from logeion.log.config import LogConfig
 from logeion.log.steps import Steps, Wait
@@ -21,8 +20,6 @@ from ..lanes.pool import LanePool
 from ..rules.record_schemas import validate_batch
 from ..runtime.system import System
 from .schema_ids import SchemaIds
-
-Reply = TypeVar("Reply", bound=m.Message)
 
 # How long a verdict holds. For this time after a schema's deletion its records may still pass.
 VERDICT_S = 10.0
@@ -86,7 +83,7 @@ class Validation:
             self._verdicts.update(zip(request.uses, reply.verdicts, strict=True))
             asked += 1
 
-    def _query_registry(
+    def _query_registry[Reply: m.Message](
         self, request: m.Message, expected: type[Reply], timeout_s: float, payload: Sequence[bytes] = ()
     ) -> Steps[Reply]:
         config, loop = self._system.config, self._system.loop

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 
@@ -21,8 +20,6 @@ from ..runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, 
 from .errors import Code, RegistryError
 from .records import ID_MAX, Content, SchemaFields
 from .store import CONTEXT, LATEST
-
-T = TypeVar("T")
 
 NAME_MAX = 1_000
 # The bytes and the depth of a schema's metadata and rules. Deeper JSON might be written, and then not be read back.
@@ -45,7 +42,7 @@ class Call:
         """Python's client writes True and False with a capital."""
         return self.query.get(name, "").lower() == "true"
 
-    def paginate(self, items: Sequence[T], most: int = ID_MAX) -> list[T]:
+    def paginate[T](self, items: Sequence[T], most: int = ID_MAX) -> list[T]:
         """The part that ``offset`` and ``limit`` ask for. A negative limit is none."""
         offset, limit = (
             _parse_int(self.query.get(name, default)) for name, default in (("offset", "0"), ("limit", "-1"))
@@ -87,7 +84,7 @@ class Call:
 
     # The body
 
-    def parse_json(self, kind: type[T], code: Code) -> T:
+    def parse_json[T](self, kind: type[T], code: Code) -> T:
         """The body. ``code`` is for JSON of the wrong shape."""
         try:
             return msgspec.json.decode(self.body, type=kind)

@@ -14,7 +14,7 @@ import signal
 import socket
 import subprocess
 import sys
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logeion.builds import kept
 from logeion.schemas import SchemaError, SchemaLimitError
@@ -25,7 +25,6 @@ from .errors import Code, RegistryError
 
 log: logging.Logger = logging.getLogger(__name__)
 
-T_co = TypeVar("T_co", covariant=True)
 
 # Two, so that one long job leaves a checker to the others.
 CHECKERS = 2
@@ -34,10 +33,10 @@ JOB_S = 30.0
 IDLE_S = 300.0
 
 
-class Job(Protocol[T_co]):
+class Job[T](Protocol):
     """One of ``jobs.py``."""
 
-    def run(self) -> T_co: ...
+    def run(self) -> T: ...
 
 
 class _Checker:
@@ -91,7 +90,7 @@ class Checkers(Component):
         self._turns = asyncio.Semaphore(CHECKERS)
         self._idle: list[_Checker] = []
 
-    async def run_job(self, job: Job[T_co]) -> T_co:
+    async def run_job[T](self, job: Job[T]) -> T:
         """The job's result. Raises ``RegistryError``."""
         try:
             async with asyncio.timeout(JOB_S), self._turns:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -29,7 +29,6 @@ from .store import Store
 
 log: logging.Logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 # How long a request waits for a writer. A failover takes a second or two.
 WRITER_S = 10.0
@@ -161,7 +160,7 @@ class Replica(Component):
             await self._wait_before_retry(deadline, f"the writer on node {session.route.leader} does not answer")
         self._missed = False
 
-    async def query_latest_store(self, look_up: Callable[[Store], Awaitable[T]]) -> T:
+    async def query_latest_store[T](self, look_up: Callable[[Store], Awaitable[T]]) -> T:
         """The result of this look-up in the newest store.
 
         Without a writer the copy answers, unless the look-up raises ``RegistryError``: only the writer can confirm that

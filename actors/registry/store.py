@@ -78,7 +78,7 @@ class Store:
             if key.subject is not None and key.subject.startswith(CONTEXT):
                 raise ValueError("the record is of another context")
             self._apply_by_key_type(key, value)
-        except (msgspec.DecodeError, ValueError, LookupError, TypeError, RecursionError):
+        except msgspec.DecodeError, ValueError, LookupError, TypeError, RecursionError:
             self.skipped += 1
             return
         if key_bytes == key.encode():

@@ -6,7 +6,6 @@ import asyncio
 import signal
 from collections import Counter
 from dataclasses import dataclass
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from logeion.log.batches.bodies import with_decompressed_body
@@ -24,8 +23,6 @@ from .checkers import JOB_S, Checkers, Job
 from .errors import Code, RegistryError
 from .jobs import parsed
 from .replica import Replica
-
-Result = TypeVar("Result")
 
 # The most bytes of batches that wait for a checker: of one topic, and of all topics.
 TOPIC_BYTES_MAX, BYTES_MAX = 32 * 1024 * 1024, 128 * 1024 * 1024
@@ -154,7 +151,7 @@ class Validation:
         finally:
             self._waiting -= Counter({topic: len(batch)})
 
-    async def _run_checker_job(self, job: Job[Result | None]) -> Result:
+    async def _run_checker_job[Result](self, job: Job[Result | None]) -> Result:
         if (result := await self._checkers.run_job(job)) is None:
             raise RegistryError(Code.TIMED_OUT, "protoc has not compiled the schema in time")
         return result

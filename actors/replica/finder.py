@@ -129,7 +129,7 @@ class _Host(Component):
         try:
             if self._node is None or self._node.closed:
                 self._node = verify_peer_node(self._id, await self._system.dial_host(*self._address, LEADERS))
-        except (OSError, LaneTimeout, NotReached):
+        except OSError, LaneTimeout, NotReached:
             return unreached
         except LaneError:
             # The port of an earlier release refuses this name.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from functools import cached_property, partial
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError, UnknownServerError
 
@@ -21,7 +21,6 @@ from .system import System
 
 log: logging.Logger = logging.getLogger(__name__)
 
-Reply = TypeVar("Reply", bound=Message)
 
 # The longest pause between two attempts to dial.
 RETRY_S = 0.01
@@ -103,7 +102,7 @@ class CompanionShell(Shell):
             self.on_leader_lost(str(error), error)
         super().log_error_and_exit(error, starting=starting)
 
-    async def request_or_exit(self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
+    async def request_or_exit[Reply: Message](self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
         """The answer to a request of the start. The actor ends if no answer comes."""
         try:
             reply = await lane.request(message, timeout_s=max(0.1, self.start_deadline - self.loop.time()))

@@ -43,7 +43,7 @@ def read_rules_version(directory: str | os.PathLike[str]) -> int:
     try:
         with open(path, "rb") as file:
             return min(max(int(file.read(20)), 1), RULES_VERSION)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return int(os.path.exists(path))
 
 

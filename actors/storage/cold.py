@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
-from typing import TypeVar
 
 from logeion.log.reading.view import ByteRange
 from logeion.wire.buffers import FileRange
@@ -22,8 +21,6 @@ from ..runtime.system import System
 PIECE = 524_288
 
 THREADS = 2
-
-Range = TypeVar("Range", bound=ByteRange | FileRange)
 
 
 class ColdReads:
@@ -41,7 +38,7 @@ class ColdReads:
             self.load_into_page_cache(missing, done)
         return not missing
 
-    def uncached_slices(self, slices: Sequence[Range]) -> list[Range]:
+    def uncached_slices[Range: ByteRange | FileRange](self, slices: Sequence[Range]) -> list[Range]:
         """The slices that are not wholly in the page cache."""
         is_cached = self._files.is_in_page_cache
         return [piece for piece in slices if not is_cached(piece.fd, piece.position, piece.size)]

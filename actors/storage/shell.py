@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import lru_cache, partial
-from typing import Generic, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import NamedTuple, NoReturn, Protocol
 
 from logeion.log.checks import held
 from logeion.log.config import LogConfig
@@ -92,9 +92,6 @@ class Served(Protocol):
         """See ``Component.break_reference_cycles``."""
 
 
-S = TypeVar("S", bound=Served)
-
-
 @lru_cache(maxsize=256)
 def _cached_log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
     """Logs that are configured alike share one object."""
@@ -119,7 +116,7 @@ class Shared(NamedTuple):
     rounds: Rounds
 
 
-class LogShell(Shell, Generic[S]):
+class LogShell[S: Served](Shell):
     """An actor that owns one log; ``serving`` is None until the log is open."""
 
     spec: LeaderSpec | FollowerSpec

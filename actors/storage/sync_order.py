@@ -10,15 +10,12 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
 from itertools import count
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 # The maximum number of waiting logs in a turn. The event loop prepares them all at once.
 TURN_LOGS = 256
 
 
-class Turn(Generic[T]):
+class Turn[T]:
     """Logs that are synced together. One thread or several take the logs from ``left``, one by one."""
 
     def __init__(self, together: list[T], begun: float) -> None:
@@ -35,7 +32,7 @@ class Turn(Generic[T]):
             return None
 
 
-class SyncOrder(Generic[T]):
+class SyncOrder[T]:
     """The turns ``under_way``, oldest first, at most one for each of the ``threads``. A turn that lasts ``late_s`` is
     too long."""
 

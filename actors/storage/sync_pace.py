@@ -6,14 +6,12 @@ See docs/design/storage.md#where-an-fsync-runs.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from logeion.log.disk import loop_guard
 
 from ..runtime.system import System
 from .sync_times import SyncTimes
-
-T = TypeVar("T")
 
 # How long a turn may take before other threads take over the logs that wait. On a busy disk a turn takes up to 0.1 s.
 LATE_S = 0.25
@@ -37,7 +35,7 @@ class SyncPace:
         """Whether the last syncs in the loop were short."""
         return self._system.waits_for_disk and self._time() >= self._slow_until
 
-    def run_timed_sync(self, sync: Callable[[], T]) -> T:
+    def run_timed_sync[T](self, sync: Callable[[], T]) -> T:
         """Hold up the loop for this sync, and take note of a slow disk."""
         began = self._time()
         result = loop_guard.call_with_sync_allowed(sync)

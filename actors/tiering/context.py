@@ -6,7 +6,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from logeion.log.disk.store import DamageError
 from logeion.tiering.manifest import TieredPartition
@@ -23,7 +22,6 @@ from .proof import Proof
 
 log: logging.Logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 # The maximum number of partitions with chunks in memory, and of those with other requests under way.
 UPLOADS_MAX, REQUESTS_MAX = 4, 32
@@ -72,7 +70,7 @@ class Context:
         """The objects of a partition."""
         return RemoteLog(self.store, prefix, self._decoded)
 
-    async def run_in_thread(self, call: Callable[[], T]) -> T:
+    async def run_in_thread[T](self, call: Callable[[], T]) -> T:
         """The result of a call that reads the disk."""
         return await self.loop.run_in_executor(self._threads, call)
 

@@ -56,7 +56,7 @@ class Follower(Role):
                 await context.proof.require_conditional_writes()
                 try:
                     await self._compare_with_local_log(await self._read_manifest(source))
-                except (MissingObjectError, DamagedObjectError):
+                except MissingObjectError, DamagedObjectError:
                     self._seen = None
                     raise
                 if self._agreed > permitted:

@@ -161,7 +161,7 @@ class Leader(Role):
                     elif self.claim is None and claim.stored.spans:
                         self._set_claim(claim)
                     await claim.acquire(source, self.local)
-                except (MissingObjectError, DamagedObjectError):
+                except MissingObjectError, DamagedObjectError:
                     self._lost = True
                     raise
             self._set_claim(claim)
@@ -258,7 +258,7 @@ class Leader(Role):
             found, _ = await claim.remote.read_manifest()
             if found.removed or found.generation_and_epoch != claim.uploader.writer:
                 raise ConflictError(f"the manifest in {claim.remote.prefix} has changed")
-        except (ConflictError, MissingObjectError, DamagedObjectError):
+        except ConflictError, MissingObjectError, DamagedObjectError:
             claim.held = False
             self._cancel_upload()
             self.wake()

@@ -7,7 +7,6 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 from logeion.log.disk.store import Store
 from logeion.log.restart.tier import producer_snapshot_at
@@ -34,10 +33,8 @@ FAILURES_MAX = 16
 # The attempts, within about six seconds, for the small writes that record a segment.
 ATTEMPTS = 7
 
-T = TypeVar("T")
 
-
-async def retry_write(write: Callable[[], Awaitable[T]], attempts: int) -> T:
+async def retry_write[T](write: Callable[[], Awaitable[T]], attempts: int) -> T:
     """Try a write again after pauses. A throttled store may never take two writes in a row."""
     for failures in range(1, attempts):
         try:
@@ -216,7 +213,7 @@ class Uploader:
                 upload.written.add(name)
             try:
                 await self._verify_by_reading_back(upload.refs[name])
-            except (MissingObjectError, DamagedObjectError):
+            except MissingObjectError, DamagedObjectError:
                 upload.written.remove(name)
                 raise
             upload.verified.add(name)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar, Unpack, cast
+from typing import Any, Protocol, Unpack, cast
 
 import msgspec
 
@@ -53,7 +53,6 @@ SOURCES = {
 }
 SETTINGS_BY_NAME = "Admin takes its settings by name, as in Admin(bootstrap_servers=…), or else a client's connection"
 
-R = TypeVar("R")
 # Settings by Kafka's names.
 Configs = Mapping[str, str | int | float | bool]
 
@@ -382,7 +381,7 @@ class Admin(Queues, Access, Transactions, Mirrors):
                 _raise_if_error(
                     _single_result(list(entries(await self._controller.call_once(api_key, request)))), about
                 )
-            except (errors.NotControllerError, errors.ThrottlingQuotaExceededError):
+            except errors.NotControllerError, errors.ThrottlingQuotaExceededError:
                 raise
             except errors.KafkaError as error:
                 return error  # returned, so that ``retrying`` does not retry it even if it is retriable
@@ -442,7 +441,7 @@ def _format_config_value(value: object) -> str:
     return value if isinstance(value, str) else str(value).lower()
 
 
-def _single_result(entries: list[R]) -> R:
+def _single_result[R](entries: list[R]) -> R:
     if len(entries) != 1:
         raise errors.UnknownServerError(f"the broker sent {len(entries)} results for 1 request")
     return entries[0]
@@ -470,7 +469,7 @@ async def find_letters_topic(admin: Admin, name: str) -> str:
         return topic
     try:
         await admin.topic(topic)
-    except (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError):
+    except errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError:
         raise errors.ConfigError(
             f"{name!r} keeps no dead letters in {topic!r}, or this user may not see that topic. "
             "If a program names another topic for them, give it (--from TOPIC, or source=)"

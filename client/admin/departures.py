@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from logeion.wire.errors import LogeionError
 
@@ -13,10 +13,8 @@ from .. import clock
 from ..errors import ConnectError, ConnectionLostError
 from ..net.cluster import PATIENCE_S, Cluster
 
-T = TypeVar("T")
 
-
-async def retry_if_broker_leaves(cluster: Cluster, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def retry_if_broker_leaves[T](cluster: Cluster, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """The result of ``work``, which must be safe to repeat.
 
     Metadata lists a dead broker until it is fenced. Work that chose this broker fails, or keeps retrying.
@@ -31,7 +29,7 @@ async def retry_if_broker_leaves(cluster: Cluster, work: Callable[[], Coroutine[
             if attempt.done():
                 return attempt.result()
             departure.result()
-        except (ConnectError, ConnectionLostError):
+        except ConnectError, ConnectionLostError:
             if clock.now() + PATIENCE_S >= until:
                 raise
             await clock.wait_first_done([departure], PATIENCE_S)

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Awaitable, Iterator, Mapping
 from fnmatch import filter as filter_names
 from fnmatch import fnmatchcase
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 
@@ -39,8 +39,6 @@ STATE_TOPICS = {
     "__share_group_state": "logeion.groups.offsets_partitions",
     "__transaction_state": "logeion.transactions.state_partitions",
 }
-
-T = TypeVar("T")
 
 
 class PlannedTopic(msgspec.Struct, frozen=True):
@@ -265,7 +263,7 @@ async def _plan_acls_users_quotas(
         plan.warnings.append(f"quotas are not copied ({len(quotas)})")
 
 
-async def _list_or_empty(listing: Awaitable[list[T]]) -> list[T]:
+async def _list_or_empty[T](listing: Awaitable[list[T]]) -> list[T]:
     """A mirror works without these lists, so the source may refuse them. It may also have unknown kinds of entries."""
     with contextlib.suppress(errors.KafkaError, ValueError):
         return await listing

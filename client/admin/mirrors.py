@@ -81,7 +81,7 @@ class Mirrors(AdminBase):
         try:
             async with clock.timeout(LEADERS_S):
                 await wait_for_mark_removal(self._cluster, name, report.topics)
-        except (errors.LogeionError, TimeoutError):
+        except errors.LogeionError, TimeoutError:
             # The promotion is committed, so its report must not be lost.
             report.notes.append("not every leader has confirmed the promotion, so the first writes may be refused")
         return report

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 
@@ -28,8 +28,6 @@ UNREGISTER_BROKER, ADD_VOTER, REMOVE_VOTER = 64, 80, 81
 MIN_INSYNC = "min.insync.replicas"
 # Topics whose configuration is asked for in one request.
 TOGETHER = 200
-
-R = TypeVar("R", bound=Struct)
 
 
 class NodeState(msgspec.Struct, frozen=True):
@@ -420,14 +418,11 @@ class Operations:
     async def _call_broker(self, api_key: int, request: Struct) -> Struct:
         return await self._cluster.call(api_key, request, node=self._node)
 
-    async def _call_controller(self, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def _call_controller[R: Struct](self, api_key: int, request: Struct, kind: type[R]) -> R:
         return cast(R, await self._controller.call(api_key, request, "a change of the cluster"))
 
 
-T = TypeVar("T")
-
-
-def _group_by_topic(entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
+def _group_by_topic[T](entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
     topics: dict[str, list[T]] = {}
     for where, entry in entries:
         topics.setdefault(where.topic, []).append(entry)

@@ -52,7 +52,7 @@ async def fetch_broker_retentions(cluster: Cluster, *, of_all: bool = True) -> l
                     brokers.append({setting.name: setting.value for setting in found if setting.value is not None})
                 elif of_all:
                     return []
-    except (errors.LogeionError, TimeoutError):
+    except errors.LogeionError, TimeoutError:
         return []
     return brokers
 

@@ -126,7 +126,7 @@ async def fetch_retention(cluster: Cluster, topic: str) -> Retention | None:
     try:
         async with clock.timeout(ASK_S):
             found = await cluster.retrying(lambda: Admin(cluster).topic_configs(topic), what=f"settings of {topic!r}")
-    except (LogeionError, TimeoutError):
+    except LogeionError, TimeoutError:
         return None
     return await resolve_retention(cluster, found)
 

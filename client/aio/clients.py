@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar, Unpack, overload
+from typing import Any, Protocol, Unpack, overload
 
 from ..arguments import with_argument_checks
 from ..asyncio_exit import flush_after_sigterm
@@ -18,9 +18,6 @@ from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, reject_settings_dict, validate_settings
 from ..topics import Topic
 from .subscriber import Subscriber, to_topic_objects, transaction_source_for
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class Closable(Protocol):
@@ -187,7 +184,7 @@ class Producer(CoreProducer):
                 await self._own_cluster.close()
 
 
-class Consumer(Subscriber[K, V], Collectable):
+class Consumer[K, V](Subscriber[K, V], Collectable):
     """Reads records: iterate over the consumer, or over its ``batches()``.
 
     A record counts as finished when the loop asks for the next one. The consumer starts when it is first asked for a

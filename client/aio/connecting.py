@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeVar, Unpack, overload
+from typing import Any, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
@@ -28,9 +28,6 @@ from ..topics import Topic
 from .clients import Consumer as GroupConsumer
 from .clients import OpenClients, Producer
 from .queue import Queue
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 @with_argument_checks
@@ -76,7 +73,7 @@ class Client:
         return Consumer(self.cluster, **validate_settings(FetchSettings, settings, config))
 
     @overload
-    def consume(
+    def consume[K, V](
         self,
         *topics: Topic[K, V] | Iterable[Topic[K, V]],
         group: str | None = None,
@@ -119,7 +116,7 @@ class Client:
         return GroupConsumer.of(self.cluster, self._open_clients, topics, (on_assigned, on_revoked, on_lost), taken)
 
     @overload
-    def queue(
+    def queue[K, V](
         self,
         *topics: Topic[K, V],
         group: str,

@@ -7,7 +7,7 @@ import inspect
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 from weakref import WeakSet
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
@@ -38,14 +38,11 @@ from ..work import SENDS_S
 from .clients import OpenClients
 from .subscriber import to_topic_objects
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 # A loop that has waited this long for room may have forgotten to end its jobs.
 FULL_S = 10.0
 
 
-class Queue(Generic[K, V]):
+class Queue[K, V]:
     """One worker of a queue: call ``run`` with a handler, or iterate and end each job by ``with job:``.
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits

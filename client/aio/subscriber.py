@@ -15,7 +15,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from typing import Any, Generic, TypeVar, Unpack
+from typing import Any, Unpack
 
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
@@ -54,9 +54,6 @@ from ..topics import DecodeError, Record, Topic, TopicName, raw_topic
 from .handler_tasks import HandlerTasks
 from .safety import parse_safety
 
-K = TypeVar("K")
-V = TypeVar("V")
-T = TypeVar("T")
 # A first read without a group waits at least this long to learn where "latest" is. A record sent after it is then read.
 PLACING_S = 1.0
 # How often a member at the end of its partitions asks whether the group will give it more.
@@ -65,7 +62,7 @@ SETTLING_S = 0.25
 FIRST_COMMIT_S = 5.0
 
 
-class Batch(list[Record[K, V]]):
+class Batch[K, V](list[Record[K, V]]):
     """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
 
     def __init__(self, records: Iterable[Record[K, V]], subscriber: Subscriber[K, V], ends: Ends | None = None) -> None:
@@ -87,7 +84,7 @@ class Batch(list[Record[K, V]]):
         await self._subscriber.commit_to(self._ends)
 
 
-class Subscriber(Generic[K, V]):
+class Subscriber[K, V]:
     """Reads records: iterate over the subscriber. A record counts as finished when the loop asks for the next one.
 
     With a group, a record's sends must have succeeded too. The loop raises the error of a send that the program has not
@@ -196,7 +193,7 @@ class Subscriber(Generic[K, V]):
             await self._assigner.start()
         self._placed = True
 
-    async def _run_shielded(self, work: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
+    async def _run_shielded[T](self, work: Callable[..., Coroutine[Any, Any, T]], *arguments: object) -> T:
         """Runs ``work``, which goes on if the caller times out. The next call then waits for the same run."""
         name = work.__name__
         task = self._steps[name] = self._steps.get(name) or start_unlogged_task(work(*arguments))
@@ -222,7 +219,7 @@ class Subscriber(Generic[K, V]):
         if self._unfinished.on_loop():
             await self._unfinished.restart()
 
-    async def _iter_records(self, block: StoppableLoop) -> AsyncGenerator[Record[K, V], None]:
+    async def _iter_records(self, block: StoppableLoop) -> AsyncGenerator[Record[K, V]]:
         self.usable()
         crashes.register_reader(self._group, asyncio.current_task())
         async with block:
@@ -248,7 +245,7 @@ class Subscriber(Generic[K, V]):
 
     async def _iter_batches(
         self, block: StoppableLoop, max_records: int | None, max_wait: float
-    ) -> AsyncGenerator[Batch[K, V], None]:
+    ) -> AsyncGenerator[Batch[K, V]]:
         self.usable()
         crashes.register_reader(self._group, asyncio.current_task())
         async with block:

@@ -14,7 +14,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from .. import clock
 from ..errors import CallbackWaitError, ClosedError
@@ -30,7 +30,6 @@ from . import greenlets
 from .log_relay import LOGGERS, LogRelay
 from .waiting import wait_interruptibly
 
-T = TypeVar("T")
 log: logging.Logger = logging.getLogger("logeion.client")
 
 # How long the interpreter's exit waits for each producer's unacknowledged records.
@@ -62,7 +61,7 @@ class Flushable(Protocol):
     def _flush_at_exit(self, timeout_s: float) -> None: ...
 
 
-class _Job(Generic[T]):
+class _Job[T]:
     """Work for another thread. Calling the job never raises: ``done`` gets the result or the error."""
 
     def __init__(self, work: Callable[[], T]) -> None:
@@ -81,7 +80,7 @@ class _Job(Generic[T]):
         return True
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     """A coroutine on the loop that another thread waits for.
 
     The end of the coroutine releases a plain lock. A signal handler may interrupt the waiting thread anywhere and then
@@ -185,7 +184,7 @@ class Background:
         self._last_thread = threading.get_ident()
         self._jobs = queue.SimpleQueue()
 
-    async def run_in_thread(self, work: Callable[[], T]) -> T:
+    async def run_in_thread[T](self, work: Callable[[], T]) -> T:
         """Runs ``work`` in another thread, where it may wait for this loop."""
         until = clock.now() + EXIT_S
         while (jobs := self._jobs) is None:
@@ -237,14 +236,14 @@ class Background:
             ):  # such an error ends asyncio's loop, and all clients of the process would wait for ever
                 log.exception("a callback tried to exit the program on the client's own thread, which continues")
 
-    def run_and_wait(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+    def run_and_wait[T](self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         """Runs ``work`` on the loop and waits for its result. If the wait is interrupted, ``work`` is cancelled.
 
         Raises what ``work`` raises, TimeoutError, and what ``check_may_wait`` raises.
         """
         try:
             self.check_may_wait()
-        except (ClosedError, CallbackWaitError):
+        except ClosedError, CallbackWaitError:
             work.close()
             raise
         call = _Call(self.loop, work)

@@ -6,7 +6,7 @@ import contextlib
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 from .. import crashes
 from ..aio.connecting import build_cluster
@@ -23,9 +23,6 @@ from .queue import Queue as Queue
 
 if TYPE_CHECKING:
     from ..frames.scan import TopicScan
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 @with_argument_checks
@@ -94,7 +91,7 @@ class Client:
         return producer
 
     @overload
-    def consume(
+    def consume[K, V](
         self,
         *topics: Topic[K, V] | Iterable[Topic[K, V]],
         group: str | None = None,
@@ -145,7 +142,7 @@ class Client:
         return consumer
 
     @overload
-    def queue(
+    def queue[K, V](
         self,
         *topics: Topic[K, V],
         group: str,

@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Generic, TypeVar, Unpack, overload
+from typing import Any, Unpack, overload
 
 from logeion.wire.errors import LogeionError
 
@@ -30,13 +30,11 @@ from ..work import SENDS_S
 from .background import Background, log, register_open_client, start_own_cluster, unregister_client
 from .handler_threads import HandlerThreads
 
-K = TypeVar("K")
-V = TypeVar("V")
 # The steps of closing have their own deadlines; this one is for a background loop too busy to reach them.
 CLOSE_S = 10.0 + SENDS_S
 
 
-class Batch(list[Record[K, V]]):
+class Batch[K, V](list[Record[K, V]]):
     """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
 
     def __init__(self, records: Iterable[Record[K, V]], consumer: Consumer[K, V], ends: Ends | None = None) -> None:
@@ -58,7 +56,7 @@ class Batch(list[Record[K, V]]):
         self._consumer._background.run_and_wait(self._consumer.subscriber.commit_to(self._ends))
 
 
-class Consumer(Generic[K, V], Collectable):
+class Consumer[K, V](Collectable):
     """Reads records: iterate over the consumer. A record counts as finished when the loop asks for the next one.
 
     In a group, a record's sends must have succeeded too. A loop or ``poll`` raises the error of a send that the program
@@ -327,7 +325,7 @@ class Consumer(Generic[K, V], Collectable):
     def _wait_for_interrupted_run(self, run: asyncio.Task[Any]) -> None:
         try:
             self._background.run_and_wait(asyncio.wait([run]))
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             self._abandon_handlers()  # else ``close`` would wait for them once more
             raise
 

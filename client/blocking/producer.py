@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from contextvars import Context, copy_context
-from typing import Any, ClassVar, NoReturn, TypeVar, Unpack, overload
+from typing import Any, ClassVar, NoReturn, Unpack, overload
 
 import msgspec
 
@@ -52,9 +52,6 @@ from .background import (
 from .consumer import Consumer
 from .shared_hold import SharedHold
 from .waiting import wait_interruptibly
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 STAGE_BYTES = 1024 * 1024
 STAGE_S = 0.001
@@ -354,7 +351,7 @@ class Producer:
     ) -> SendFuture: ...
 
     @overload
-    def send(
+    def send[K, V](
         self,
         topic: Topic[K, V],
         value: V | None = None,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .. import crashes
 from ..aio.queue import Queue as Core
@@ -16,11 +16,8 @@ from ..stop_signals import LoopSource, StoppableLoop, stop_on_sigterm
 from .background import Background, log, register_open_client, unregister_client
 from .consumer import CLOSE_S
 
-K = TypeVar("K")
-V = TypeVar("V")
 
-
-class Queue(Generic[K, V]):
+class Queue[K, V]:
     """One worker of a queue: call ``run`` with a handler, or iterate and end each job by ``with job:``.
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits

@@ -55,7 +55,7 @@ def find_difference(written: Any, read: Any, hints: list[Any]) -> Difference | N
     try:
         if (written == read) is True:
             return None
-    except (ValueError, TypeError, ArithmeticError, AttributeError):
+    except ValueError, TypeError, ArithmeticError, AttributeError:
         pass  # as for an array, a signalling NaN or an unset field; the parts decide
     if _is_numpy(written) and (not written.shape or _is_numpy(read)):
         return find_difference(written.tolist(), read.tolist() if _is_numpy(read) else read, hints)

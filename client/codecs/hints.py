@@ -87,7 +87,7 @@ def _class_field_hints(kind: Any) -> dict[str, Any] | None:
         return None
     try:
         hints = typing.get_type_hints(kind, include_extras=True)
-    except (NameError, TypeError):  # pydantic also finds local names. Such a field has a type, but an unknown one.
+    except NameError, TypeError:  # pydantic also finds local names. Such a field has a type, but an unknown one.
         return dict.fromkeys(names, typing.Never)
     inherited = {}
     for base in getattr(kind, "__orig_bases__", ()):

@@ -70,7 +70,7 @@ class ProtobufCodec(SchemaCodec):
     def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         try:
             file = descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True))
-        except (ValueError, message.DecodeError):
+        except ValueError, message.DecodeError:
             file = None  # this registry gives only the text of a file, which would need a compiler
         # Only our registry vouches that writers who count the messages in a file's text get the same positions.
         known = {} if file is None else candidate_messages_by_path(file, file.name)
@@ -127,7 +127,7 @@ def _file_descriptors(source: SchemaDefinition) -> list[Any]:
         names.update(name for name, _ in each.imports)
     try:
         return [descriptor_pb2.FileDescriptorProto.FromString(b64decode(each.text, validate=True)) for each in sources]
-    except (ValueError, message.DecodeError):
+    except ValueError, message.DecodeError:
         raise ValueError("the registry gives no descriptor of the file, as ?format=serialized asks") from None
 
 

@@ -7,7 +7,7 @@ import contextlib
 import itertools
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from logeion.wire import apis
 from logeion.wire.errors import (
@@ -33,10 +33,8 @@ from .life import Life
 from .tasks import start_unlogged_task
 from .unfinished import Unfinished
 
-T = TypeVar("T")
 
-
-class Commits(Generic[T]):
+class Commits[T]:
     """Sends commits one at a time, in the order of the calls. Otherwise the retry of one could overwrite a later one.
 
     ``send`` gets the offsets of one commit, and the seconds that are left.
@@ -253,7 +251,7 @@ class MemberCommits:
                     await member.heartbeat_after_pending()
                 if membership.generation == generation and len(self._without_revoked(news)) == len(sent):
                     raise
-            except (RebalanceInProgressError, IllegalGenerationError):
+            except RebalanceInProgressError, IllegalGenerationError:
                 # A cooperative member keeps partitions through a join, and commits them in the next generation.
                 moved = was_joining or member.is_joining or membership.generation != generation
                 if not moved or member.is_expelled or not all(map(self._consumer.at, self._without_revoked(news))):

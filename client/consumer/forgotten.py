@@ -11,12 +11,11 @@ import gc
 import os
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .. import clock
 from .member import Member, log
 
-T = TypeVar("T", bound="Collectable")
 # A new member warns when it has waited this long for another one that is not read.
 WARN_S = 5.0
 LOOK_S = 1.0
@@ -34,7 +33,7 @@ class Collectable:
     _finalizer_token: _Token
 
 
-class Finalizer(Generic[T]):
+class Finalizer[T: Collectable]:
     """Runs ``close(stand_in)`` on the loop once the program has dropped the consumer.
 
     ``stand_in`` shares all attributes of the consumer, but does not keep it alive. The client and the exit handler hold
@@ -45,7 +44,7 @@ class Finalizer(Generic[T]):
         self, consumer: T, close: Callable[[T], Coroutine[Any, Any, None]], loop: asyncio.AbstractEventLoop
     ) -> None:
         self.stand_in: T = object.__new__(type(consumer))
-        # Python 3.13.0 keeps the values of an object's first dict in the object, and clears them when it collects that.
+        # An object's first dict keeps its values inside that object, so both get a new one.
         self.stand_in.__dict__ = consumer.__dict__ = dict(vars(consumer).items())
         self._close, self._loop, self._pid = close, loop, os.getpid()
         self._member: Member | None = None

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 
@@ -27,8 +27,6 @@ OFFSET_COMMIT, OFFSET_FETCH = 8, 9
 TOGETHER = 1000
 # The most groups whose offsets one request asks for.
 GROUPS_TOGETHER = 100
-
-R = TypeVar("R", bound=Struct)
 
 
 class CommittedOffset(msgspec.Struct, frozen=True):
@@ -165,7 +163,7 @@ class GroupOffsets:
 
     # The coordinator
 
-    async def call_coordinator(
+    async def call_coordinator[R: Struct](
         self, group: str, api_key: int, request: Struct, kind: type[R], deadline_s: float | None = None
     ) -> R:
         """The coordinator's answer. After a retriable error of the whole answer, the current coordinator is asked."""
@@ -175,7 +173,7 @@ class GroupOffsets:
             deadline_s=deadline_s,
         )
 
-    async def call_coordinator_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
+    async def call_coordinator_once[R: Struct](self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         """The coordinator's answer. Does not retry."""
         if group not in self.coordinators:
             with name_permission_on_denial(required_acl_operation(api_key)):

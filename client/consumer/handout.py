@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.records import RAW
@@ -21,8 +21,6 @@ from ..topics import DecodeError, Record, Topic, plain_decoders
 from .consumer import Consumer
 from .life import Life
 
-K = TypeVar("K")
-V = TypeVar("V")
 # By partition, the offset after the last record that was handed out.
 Ends = dict[TopicPartition, int]
 # Records of one partition, whether they are ready for the program without ``Topic.read``, and those that follow.
@@ -50,7 +48,7 @@ class Gathered:
             self.count += len(fetched)
 
 
-class Handout(Generic[K, V]):
+class Handout[K, V]:
     """Reports to each partition's ``ReadProgress`` what is handed out, skipped and finished."""
 
     def __init__(
@@ -185,7 +183,7 @@ class Handout(Generic[K, V]):
                             key = None if raw.key is None else decode_key(raw.key)
                             value = decode_value(raw.value)
                             record = Record(topic, partition, raw.offset, raw.timestamp, key, value, raw.headers)
-                    except (ValueError, DecodeError, SchemaNeededError):
+                    except ValueError, DecodeError, SchemaNeededError:
                         break  # ``next_record`` below applies the topic's error policy, or has the schema fetched
                     records.popleft()
                 if not tracks:

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 from logeion.wire import apis
 from logeion.wire.batch import BatchHeader, iter_headers
@@ -29,10 +29,8 @@ AT_ONCE = 8
 # A count backwards reads windows of ``WINDOW_MIN`` to ``WINDOW_MAX`` offsets, the newest first.
 WINDOW_MIN, WINDOW_MAX = 16, 50_000
 
-T = TypeVar("T")
 
-
-async def for_each_concurrently(
+async def for_each_concurrently[T](
     items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int = AT_ONCE
 ) -> None:
     """Works on a few items at a time. The first error ends all work, and is raised."""

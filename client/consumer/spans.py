@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from .. import telemetry
-
-T = TypeVar("T")
 
 
 class HandedSpans:
@@ -34,7 +32,7 @@ class HandedSpans:
         if self._span is not None:
             self._span.end()
 
-    def iter_in_spans(self, items: Iterable[T], begin: Callable[[T], None]) -> Iterator[T]:
+    def iter_in_spans[T](self, items: Iterable[T], begin: Callable[[T], None]) -> Iterator[T]:
         """Yields each item within its span."""
         for item in items:
             begin(item)
@@ -44,14 +42,14 @@ class HandedSpans:
                 self.end_span()
 
 
-class TracedLoop(AsyncGenerator[T, None]):
+class TracedLoop[T](AsyncGenerator[T]):
     """``HandedSpans.iter_in_spans`` for ``async for``.
 
     After a ``break``, asyncio closes a real generator later and in another task. The last span would then stay the
     current one of the program's task. This object is deleted at once, in that task.
     """
 
-    def __init__(self, items: AsyncGenerator[T, None], spans: HandedSpans, begin: Callable[[T], None]) -> None:
+    def __init__(self, items: AsyncGenerator[T], spans: HandedSpans, begin: Callable[[T], None]) -> None:
         self._items, self._spans, self._begin = items, spans, begin
 
     async def asend(self, value: None) -> T:

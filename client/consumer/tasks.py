@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-def start_unlogged_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def start_unlogged_task[T](work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """A task whose error is not logged if nobody waits for it any more."""
     task = asyncio.create_task(work)
     task.add_done_callback(lambda done: done.cancelled() or done.exception())
     return task
 
 
-async def await_shielded(task: asyncio.Task[T]) -> T:
-    """Like ``asyncio.shield``, which since Python 3.14 logs the task's error if its caller was cancelled."""
+async def await_shielded[T](task: asyncio.Task[T]) -> T:
+    """Like ``asyncio.shield``, which logs the task's error if its caller was cancelled."""
     if not task.done():
         await asyncio.wait([task])
     return task.result()

@@ -158,7 +158,7 @@ class Member:
         self._owned = self._owned.difference(partitions)
         self._must_seek.set()
 
-    def run_steps(self, sql: Sql) -> Generator[bool, None, None]:
+    def run_steps(self, sql: Sql) -> Generator[bool]:
         """Applies records on this connection."""
         sql.set_autocommit(False)
         with sql.transaction():
@@ -330,7 +330,7 @@ class Member:
             self._handling, self._may_blame_record = None, False
             try:
                 left = self._apply_in_transaction(sql, records, ends)
-            except (TransactionEndedError, HandlerNotRunError):
+            except TransactionEndedError, HandlerNotRunError:
                 raise
             except Exception as error:
                 self._on_apply_failed(sql, records, error)

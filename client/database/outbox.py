@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import time
 import uuid
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -25,9 +25,6 @@ from .locks import lock_key
 from .sessions import write_now_or_after_flush
 from .sql import Sql, adapt_connection, hash_parts
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 HEADER = "logeion.outbox"  # its value is "<event id>:<deadline in ms>:<topic>"
 WEEK_S = 7 * 86_400
 
@@ -37,7 +34,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def save_event(
+def save_event[K, V](
     connection: Any,
     topic: str | Topic[K, V],
     value: V | None = None,

@@ -62,7 +62,7 @@ class Relay:
         self._seen: tuple[object, float] = None, 0.0  # another relay's lease, and since when it is unchanged
         self.progress: instance.Progress = instance.Progress("outbox relay")
 
-    def run_steps(self, sql: Sql) -> Generator[bool, None, None]:
+    def run_steps(self, sql: Sql) -> Generator[bool]:
         """Publishes on this connection. Each statement commits by itself, so a frozen relay holds no lock."""
         sql.set_autocommit(True)
         sql.require_table("logeion_outbox")

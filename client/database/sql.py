@@ -154,8 +154,7 @@ class Sql:
         """Says whether each statement commits by itself."""
         self.connection.commit()
         if self.dialect == "sqlite":
-            if hasattr(self.connection, "autocommit"):
-                self.connection.autocommit = -1  # lets ``isolation_level`` decide, as before Python 3.12
+            self.connection.autocommit = -1  # sqlite3.LEGACY_TRANSACTION_CONTROL: ``isolation_level`` decides
             self.connection.isolation_level = None if on else "IMMEDIATE"
         elif callable(self.connection.autocommit):
             self.connection.autocommit(on)
@@ -327,7 +326,7 @@ class AlchemySql(Sql):
 
 
 # Work on one connection. It yields after each step whether the step had anything to do.
-Steps = Callable[[Sql], Generator[bool, None, None]]
+Steps = Callable[[Sql], Generator[bool]]
 
 
 def placeholders(values: Sequence[object] | Mapping[str, object]) -> str:

@@ -41,10 +41,6 @@ class Chunk(NamedTuple):
     records: list[Record]
     end: int
 
-    def __repr__(self) -> str:
-        # In Python 3.11, ``asyncio.Runner`` formats the result of each run. All records would double an export's time.
-        return f"<{len(self.records)} records before offset {self.end}>"
-
 
 async def fetch_scan_bounds(cluster: Cluster, topic: str, since_ms: int | None, *, wait: bool) -> Bounds:
     """Fixes the offsets. Raises KafkaError, and DeadlineError for a transaction that stays open.

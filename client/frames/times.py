@@ -21,7 +21,7 @@ def to_epoch_ms(name: str, moment: object) -> int | None:
         offset = moment.utcoffset()
         try:
             since = plain.astimezone() - EPOCH if offset is None else plain.replace(tzinfo=UTC) - EPOCH - offset
-        except (OverflowError, ValueError):  # datetime.min and datetime.max have no local time
+        except OverflowError, ValueError:  # datetime.min and datetime.max have no local time
             since = plain.replace(tzinfo=UTC) - EPOCH
         since += timedelta(microseconds=bool(getattr(moment, "nanosecond", 0)))
         return -(-since // timedelta(milliseconds=1))

@@ -7,7 +7,7 @@ import contextlib
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from logeion.wire.apis import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
@@ -38,7 +38,6 @@ REDIAL_PAUSE_S = 0.1
 # A call waits at most this long for the next attempt to connect to a broker that is down; then it fails.
 TOLD_S = 0.1
 ONE_LOOP = "create a new client in each event loop"
-T = TypeVar("T")
 # A bootstrap address, or a broker and what the connection is for.
 Key = Address | tuple[int, Address, str]
 
@@ -154,7 +153,9 @@ class Cluster:
         for key in [key for key in self._connections if len(key) == 3 and key[2] == purpose]:
             self._connections.pop(key).close()
 
-    async def retrying(self, attempt: Callable[[], Awaitable[T]], *, what: str, deadline_s: float | None = None) -> T:
+    async def retrying[T](
+        self, attempt: Callable[[], Awaitable[T]], *, what: str, deadline_s: float | None = None
+    ) -> T:
         """Internal: runs ``attempt`` until it succeeds, fails for good (see ``retries.retry_advice``), or the deadline
         passes.
 
@@ -460,8 +461,8 @@ class Cluster:
                 connection.close(f"{connection.address} does not answer, and the other brokers do not list it any more")
 
 
-async def _await_shared_task(task: asyncio.Task[T]) -> T:
-    """Like ``asyncio.shield``, which since Python 3.14 logs the task's error if one of its callers was cancelled."""
+async def _await_shared_task[T](task: asyncio.Task[T]) -> T:
+    """Like ``asyncio.shield``, which logs the task's error if one of its callers was cancelled."""
     await asyncio.wait([task])
     if task.cancelled():  # by ``close``, which must not cancel the callers too
         raise ClosedError("the client was closed")

@@ -496,7 +496,6 @@ class Connection(asyncio.BufferedProtocol):
             self._renew_at = None
             self._renewing = self._loop.create_task(self._reauthenticate())
         if ahead or not self._is_holding_requests:
-            # On early releases of Python 3.12 and 3.13, ``writelines`` never pauses the writer (CVE-2024-12254).
             for part in _coalesce_writes(cast("list[bytes]", frame)):
                 transport.write(part)
                 if self._socket is not None and self._socket.is_closing():

@@ -80,7 +80,7 @@ class Coordinator:
             try:
                 answer = await self._send_to_coordinator(api_key, request, newest)
                 raise_first_error([(answer.error_code, api)] if codes is None else codes(answer))
-            except (ClientError, NotCoordinatorError, CoordinatorNotAvailableError):
+            except ClientError, NotCoordinatorError, CoordinatorNotAvailableError:
                 self.node = -1
                 raise
             except KafkaError as error:

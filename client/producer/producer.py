@@ -10,7 +10,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from logeion.wire.compression import CODECS
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
@@ -47,9 +47,6 @@ from .transaction_requests import TransactionRequests
 from .transaction_sender import TransactionSender
 from .transaction_state import TransactionState, check_transaction_settings
 from .turns import Lines, Turn
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 ACKS: dict[str | int, int] = {"all": -1, -1: -1, 1: 1, 0: 0}
 LINGER_MS = 5
@@ -235,7 +232,7 @@ class Producer:
     ) -> RecordMetadata: ...
 
     @overload
-    async def send(
+    async def send[K, V](
         self,
         topic: Topic[K, V],
         value: V | None = None,
@@ -349,7 +346,7 @@ class Producer:
     ) -> Delivery: ...
 
     @overload
-    def send_nowait(
+    def send_nowait[K, V](
         self,
         topic: Topic[K, V],
         value: V | None = None,

@@ -48,7 +48,7 @@ def validate_headers(headers: Any) -> Headers:
             if type(header) is str:
                 raise TypeError  # one of two characters would unpack
             name, content = header
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise TypeError(f"headers: a header must be a pair (name, value), not {header!r}") from None
         if not isinstance(name, str):
             raise TypeError(f"a header's name must be a str, not {type(name).__name__}: {name!r}")

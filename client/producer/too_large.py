@@ -24,7 +24,7 @@ async def fetch_max_message_bytes(cluster: Cluster, topic: str) -> int | None:
     try:
         async with clock.timeout(ASK_S):
             answer = await cluster.call(DESCRIBE_CONFIGS, DescribeConfigsRequest(resources=[resource]))
-    except (LogeionError, TimeoutError):
+    except LogeionError, TimeoutError:
         return None
     for result in cast(DescribeConfigsResponse, answer).results:
         for config in result.configs:

@@ -206,7 +206,7 @@ class TransactionSender(Sender):
         member = source.group_identity
         try:
             await self._ask.commit_offsets(source.collect_offsets_to_commit(), member)
-        except (IllegalGenerationError, StaleMemberEpochError):
+        except IllegalGenerationError, StaleMemberEpochError:
             if source.group_identity == member:
                 raise
             # The member has a new generation, and may have kept its partitions.

@@ -74,7 +74,7 @@ def release_connections(failure: Exception | None = None, *, is_shared: bool = F
         return
     try:
         opened = [its for its in connections.all(initialized_only=True) if its.connection is not None]
-    except (TypeError, AttributeError):  # Django before 4.1, or a backend of another kind: no reason to fail a record
+    except TypeError, AttributeError:  # Django before 4.1, or a backend of another kind: no reason to fail a record
         return
     flagged = [connection for connection in opened if connection.errors_occurred]
     # A handler may catch the database's error. Other aliases may have lost the same server.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.reasons import Reason
@@ -23,8 +23,6 @@ from .member import log
 from .reasons import acknowledgement_reason
 from .worker import Worker
 
-K = TypeVar("K")
-V = TypeVar("V")
 # Runs a coroutine in the client's loop, and waits for at most the given seconds.
 Run = Callable[[Coroutine[Any, Any, None], float | None], None]
 
@@ -57,7 +55,7 @@ class Receipt:
         """Internal: ``accept``, ``release`` and ``reject`` of a ``Job`` make it."""
         self._job, self._home, self._lock = job, job._home, job._lock
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         if self._home.run is not None:
             raise ClientError("a receipt of the blocking client cannot be awaited", "call receipt.result()")
         return self._wait_for_confirmation().__await__()
@@ -75,7 +73,7 @@ class Receipt:
             raise error
 
 
-class Job(Generic[K, V]):
+class Job[K, V]:
     """A record that is locked for this worker. The lock is renewed until the job is accepted, released or rejected.
 
     ``with job:`` (or ``async with``) accepts the job at the end of the block. An exception releases the job, and is

@@ -49,7 +49,7 @@ class ShareMember:
                 answer: apis.ShareGroupHeartbeatResponse = await self._coordinator.send_request(
                     SHARE_GROUP_HEARTBEAT, request
                 )
-        except (errors.FencedMemberEpochError, errors.UnknownMemberIdError):
+        except errors.FencedMemberEpochError, errors.UnknownMemberIdError:
             self._epoch = JOIN
             return backoff_s(1)
         except errors.GroupIdNotFoundError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import ssl
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import SplitResult, quote
 
 import msgspec
@@ -21,7 +21,6 @@ from ..net.retries import backoff_s
 from .access import Access, format_url_without_login
 from .http import request
 
-T = TypeVar("T")
 log: logging.Logger = logging.getLogger("logeion.client")
 
 NO_SUBJECT, NO_VERSION, NO_SCHEMA = 40401, 40402, 40403
@@ -89,7 +88,7 @@ class Registry:
         self._patient = patient
         self._urls: list[SplitResult] = []  # those that have not failed in this round
 
-    async def request_with_retries(self, method: str, path: str, shape: type[T], body: object = None) -> T:
+    async def request_with_retries[T](self, method: str, path: str, shape: type[T], body: object = None) -> T:
         """The answer to one request, as ``shape``."""
         data = b"" if body is None else msgspec.json.encode(body)
         last = RegistryUnavailableError(f"the schema registry gave no answer within {self._deadline_s:g} s", _CHECK_URL)
@@ -113,7 +112,7 @@ class Registry:
             del self._urls[:1]  # the next call begins with another URL
             raise last from last.__cause__ or cause
 
-    async def _try_next_url(self, method: str, path: str, shape: type[T], data: bytes) -> T:
+    async def _try_next_url[T](self, method: str, path: str, shape: type[T], data: bytes) -> T:
         self._urls = self._urls or await self._access.discover_urls()
         url = self._urls[0]
         try:
@@ -122,7 +121,7 @@ class Registry:
             self._urls = [other for other in self._urls if other != url]
             raise
 
-    async def _send_request(self, url: SplitResult, method: str, path: str, shape: type[T], data: bytes) -> T:
+    async def _send_request[T](self, url: SplitResult, method: str, path: str, shape: type[T], data: bytes) -> T:
         cluster, where = self._cluster, f"the schema registry at {format_url_without_login(url)}"
         headers = {
             "accept": f"{_TYPE}, application/json",
@@ -144,7 +143,7 @@ class Registry:
                 return msgspec.json.decode(body, type=shape)
             refusal = msgspec.json.decode(body, type=_Refusal)
             text, code, hint = shorten_text(refusal.message, 4000), refusal.error_code, ""
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             text, code, hint = f"{where} answers {status}: {shorten_text(body.decode(errors='replace'))}", 0, _CHECK_URL
         if status >= 500 or status in (408, 429):
             raise RegistryUnavailableError(f"{where} cannot answer now: {text}" if code else text, "", status, code)

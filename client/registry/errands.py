@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Hashable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from .. import clock
 from ..errors import ClosedError
@@ -14,15 +14,13 @@ from ..net.cluster import Cluster
 if TYPE_CHECKING:
     from .api import Registry
 
-K = TypeVar("K")
-V = TypeVar("V")
 # How many schemas a producer or consumer keeps.
 KEPT_MAX = 1000
 # How long the error of a request that nobody waited for is kept for the next call.
 ERROR_KEPT_S = 5.0
 
 
-def put_with_eviction(cache: dict[K, V], key: K, value: V) -> None:
+def put_with_eviction[K, V](cache: dict[K, V], key: K, value: V) -> None:
     """Adds an entry, and drops the oldest one of a full cache."""
     if len(cache) >= KEPT_MAX:
         del cache[next(iter(cache))]

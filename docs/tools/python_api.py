@@ -149,6 +149,7 @@ class Api:
             "Module": [kind.__module__] * imported,
             "Base": [base.__name__ for base in bases[1:] if base in self.links][:1]
             or [text for text in map(ast.unparse, node.bases) if text.partition("[")[0] not in private],
+            "Type parameters": [parameter.name for parameter in node.type_params],
             "Members": list(getattr(kind, "__members__", ())),
             "Supports": [syntax for method, syntax in SYNTAX.items() if method in methods],
         }

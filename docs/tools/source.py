@@ -78,12 +78,14 @@ def signature(head: str, function: Any) -> str:
     node = definition(function)
     given = node.args
     positional = given.posonlyargs + given.args
-    parts = list(map(shown, positional, [None] * (len(positional) - len(given.defaults)) + given.defaults))
+    parts = list(
+        map(shown, positional, [None] * (len(positional) - len(given.defaults)) + given.defaults, strict=False)
+    )
     if given.posonlyargs:
         parts.insert(len(given.posonlyargs), "/")
     if given.vararg or given.kwonlyargs:
         parts.append("*" + ast.unparse(given.vararg or []))
-    parts += map(shown, given.kwonlyargs, given.kw_defaults)
+    parts += map(shown, given.kwonlyargs, given.kw_defaults, strict=False)
     if given.kwarg:
         parts.append("**" + ast.unparse(given.kwarg))
     parts = [part for part in parts if part.partition(":")[0] not in ("self", "cls")]

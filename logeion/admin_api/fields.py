@@ -33,5 +33,5 @@ def json_field_matches(value: bytes, path: str, equals: str | None) -> bool:
         if value.startswith(b'"'):
             return msgspec.json.decode(value, type=str) == equals
         return value.decode() == equals or Decimal(value.decode()) == Decimal(equals)
-    except (msgspec.DecodeError, LookupError, ValueError, RecursionError, InvalidOperation):
+    except msgspec.DecodeError, LookupError, ValueError, RecursionError, InvalidOperation:
         return False

@@ -99,7 +99,7 @@ def incompatibility_reason(package: Path = PACKAGE) -> str:
     """Why the compiled files do not fit these sources or this Python. Empty if they fit."""
     try:
         record: dict[str, str] = json.loads((package / FOLDER / RECORD).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "nothing has been compiled"
     if record.get("suffix") != SUFFIX:
         return "the compiled code is for another Python or processor"
@@ -160,7 +160,7 @@ def load_for_client(name: str) -> ModuleType | None:
         spec = spec_from_file_location(name, extension_path(name))
         assert spec is not None and spec.loader is not None
         spec.loader.exec_module(module := module_from_spec(spec))
-    except (OSError, ValueError, ImportError):
+    except OSError, ValueError, ImportError:
         return None
     finally:
         sys.modules[name] = imported  # an extension module enters itself there

@@ -32,7 +32,7 @@ def get(name: str) -> Files:
             files = {file: archive.read(file) for file in archive.namelist()}
             # The list of files has no checksum.
             return files if archive.comment == b"%d" % len(files) else {}
-    except (OSError, EOFError, RuntimeError, ValueError, zipfile.BadZipFile, zlib.error):
+    except OSError, EOFError, RuntimeError, ValueError, zipfile.BadZipFile, zlib.error:
         return {}
 
 

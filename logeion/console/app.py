@@ -187,9 +187,7 @@ def _wrap_with_authorization(route: Route, guard: Guard, caller_of: Callable[[Re
     return routing.Route(route.path, handle_route_request, methods=[route.method])
 
 
-async def _stream_during_login(
-    pieces: AsyncGenerator[bytes, None], identify: Callable[[], Caller]
-) -> AsyncGenerator[bytes, None]:
+async def _stream_during_login(pieces: AsyncGenerator[bytes], identify: Callable[[], Caller]) -> AsyncGenerator[bytes]:
     """A download must not outlast its user's password."""
     async with aclosing(pieces):
         async for piece in pieces:
@@ -224,7 +222,7 @@ def _build_response(answer: object, status: int = 200) -> Response:
 class _Pieces(StreamingResponse):
     """Closes its generator also when the client leaves. After an error the client never gets the answer's end."""
 
-    body_iterator: AsyncGenerator[bytes, None]
+    body_iterator: AsyncGenerator[bytes]
 
     async def stream_response(self, send: Send) -> None:
         try:
@@ -234,7 +232,7 @@ class _Pieces(StreamingResponse):
             log.warning("an answer of the admin HTTP breaks off: %s", error)
 
 
-async def _stream_metrics(metrics: Iterable[Metric]) -> AsyncGenerator[bytes, None]:
+async def _stream_metrics(metrics: Iterable[Metric]) -> AsyncGenerator[bytes]:
     """The page in pieces, between which Node does its other work. Ten thousand groups make 100,000 lines."""
     text = ""
     for piece in render_in_chunks(metrics):

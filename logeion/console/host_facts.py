@@ -86,6 +86,6 @@ def certificate_expiry(file: str, *, authorities: bool = False) -> float | None:
 
     try:
         chain = x509.load_pem_x509_certificates(Path(file).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return (max if authorities else min)(certificate.not_valid_after_utc for certificate in chain).timestamp()

@@ -81,7 +81,7 @@ class JobTopics:
             with contextlib.suppress(TopicAlreadyExistsError):
                 try:
                     await Admin(self._cluster).create_topic(topic, partitions=1, configs=settings)
-                except (PolicyViolationError, InvalidConfigError):
+                except PolicyViolationError, InvalidConfigError:
                     # Hosted brokers refuse short segments, which only free the disk sooner.
                     settings = {key: value for key, value in settings.items() if key != "segment.ms"}
                     await Admin(self._cluster).create_topic(topic, partitions=1, configs=settings)

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
 from logeion.admin_api.access import Caller, Need
 from logeion.wire.errors import LogeionError
-
-Shape = TypeVar("Shape")
 
 BODY_MAX = 65_536
 
@@ -31,14 +29,14 @@ class Call(msgspec.Struct, frozen=True):
     content: bytes = b""
     caller: Caller = Caller()
 
-    def parse_query(self, shape: type[Shape]) -> Shape:
+    def parse_query[Shape](self, shape: type[Shape]) -> Shape:
         """The query's parameters as this Struct. Raises ``HttpError``."""
         try:
             return msgspec.convert(dict(self.parameters), shape, strict=False)
         except msgspec.ValidationError as error:
             raise HttpError(400, f"bad query: {error}".replace("`$.", "`")) from error
 
-    def parse_body(self, shape: type[Shape]) -> Shape:
+    def parse_body[Shape](self, shape: type[Shape]) -> Shape:
         """The JSON body as this Struct. Raises ``HttpError``."""
         try:
             return msgspec.json.decode(self.content or b"{}", type=shape)
@@ -52,7 +50,7 @@ class Reply(msgspec.Struct, frozen=True):
     If the generator raises ``HttpError``, the connection ends before the answer does.
     """
 
-    content: bytes | AsyncGenerator[bytes, None]
+    content: bytes | AsyncGenerator[bytes]
     content_type: str = "application/json"
     status: int = 200
 

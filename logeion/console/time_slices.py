@@ -6,10 +6,6 @@ import asyncio
 import functools
 import math
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Generic, TypeVar
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 # The rows that are made in one turn.
 PIECE = 250
@@ -30,7 +26,7 @@ async def wait_for_time_slice() -> None:
         await asyncio.sleep(0)
 
 
-async def map_in_time_slices(make: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+async def map_in_time_slices[Item, Result](make: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     """``make`` of each item, piece by piece. The items are listed first, so their container may change meanwhile."""
     listed, results = list(items), list[Result]()
     for at in range(0, len(listed), PIECE):
@@ -39,7 +35,7 @@ async def map_in_time_slices(make: Callable[[Item], Result], items: Iterable[Ite
     return results
 
 
-class Recent(Generic[Result]):
+class Recent[Result]:
     """The recent result of a question to the cluster. Open consoles share one question, for at least ``kept_s``."""
 
     def __init__(self, ask: Callable[[], Awaitable[Result]], kept_s: float = 0.0) -> None:
@@ -75,7 +71,7 @@ class Recent(Generic[Result]):
         self._last = None
 
 
-def retrieve_exception(task: asyncio.Task[Result]) -> None:
+def retrieve_exception[Result](task: asyncio.Task[Result]) -> None:
     """Take the error of a shared task, whose callers may all have left. An error that is never taken would end Node."""
     if not task.cancelled():
         task.exception()

@@ -28,7 +28,7 @@ def read_token_file(path: Path) -> str:
     try:
         with open(path, "rb", 0, opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             text = (file.read(1024) or b"").decode("ascii").strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return text if _FORM.fullmatch(text) else ""
 

@@ -7,13 +7,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from .options import CellType, Options, format_cell_preview
-
-T = TypeVar("T")
 
 # No number or date is longer.
 LENGTH_MAX = 200
@@ -137,7 +135,7 @@ class Cells:
                     return parse((text if text.isascii() else text.translate(_PLAIN)).lower())
             except CellError:
                 raise
-            except (ValueError, KeyError, OverflowError, RecursionError):
+            except ValueError, KeyError, OverflowError, RecursionError:
                 pass
             hint = f"correct the cell, or keep the column as text: --type '{column}=text'"
             if _NULL.fullmatch(text):
@@ -148,7 +146,7 @@ class Cells:
 
         return convert_cell
 
-    def _resolve_ambiguity(self, option: str, readings: dict[str, T]) -> T:
+    def _resolve_ambiguity[T](self, option: str, readings: dict[str, T]) -> T:
         """The reading that fits the rest of the file. ``readings`` has them by the option's value."""
         if not readings:
             raise ValueError

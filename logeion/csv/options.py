@@ -76,7 +76,7 @@ class Options:
             check_separator(self.separator)
         try:
             b"0000".decode(self.encoding or "utf-8", "replace")
-        except (LookupError, UnicodeError):
+        except LookupError, UnicodeError:
             raise ValueError(f"there is no encoding {self.encoding!r}; try one like cp1252 or shift_jis") from None
 
 

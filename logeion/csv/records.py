@@ -118,7 +118,7 @@ def split_columns_fast(lines: list[str], text: str, separator: str, quotes: bool
         return None
     try:
         columns = list(zip(*_make_csv_reader(lines, separator, quotes), strict=True))
-    except (csv.Error, ValueError):
+    except csv.Error, ValueError:
         return None
     bare = [tuple(map(str.strip, column)) for column in columns]
     if not bare or len(bare[0]) != len(lines) or (quotes and '"' in text and bare != columns):

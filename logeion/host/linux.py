@@ -107,7 +107,7 @@ def child_pids(pid: int) -> list[int]:
         return [int(name) for name in os.listdir("/proc") if name.isdigit() and _is_child(int(name), pid)]
     try:
         return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
 
 
@@ -372,7 +372,7 @@ def first_ephemeral_port() -> int:
     """The lowest port that the kernel gives to outgoing connections."""
     try:
         return int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 32_768
 
 

@@ -7,9 +7,7 @@ A step yields None, or what the next step needs. A caller that shares its proces
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import Any, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, cast
 
 
 class Aside:
@@ -45,10 +43,10 @@ class Syncs:
 
 
 Need = Aside | Claim | Wait | Syncs | None
-Steps = Generator[Need, None, T]
+type Steps[T] = Generator[Need, None, T]
 
 
-def run_in_thread(call: Callable[[], T], *, long: bool = True) -> Steps[T]:
+def run_in_thread[T](call: Callable[[], T], *, long: bool = True) -> Steps[T]:
     """The result of a call that cannot be split. The call must use no file: it may outlive its actor."""
     need = Aside(call)
     if long:
@@ -60,7 +58,7 @@ def run_in_thread(call: Callable[[], T], *, long: bool = True) -> Steps[T]:
         del need.call
 
 
-def finish(steps: Steps[T]) -> T:
+def finish[T](steps: Steps[T]) -> T:
     """Take all steps here and now."""
     try:
         while True:

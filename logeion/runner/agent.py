@@ -288,7 +288,6 @@ class AgentShell:
 
 
 async def _wait_for_event(event: asyncio.Event, seconds: float) -> None:
-    # In Python 3.11, ``wait_for`` swallows a cancellation that comes together with the event.
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await event.wait()

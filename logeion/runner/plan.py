@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 import msgspec
 
@@ -19,8 +19,6 @@ from .machine import Limits
 AGENT, KEEPER = "agent", "keeper"
 # A Keeper that cannot write its note tells the program's final exit codes by these of its own.
 UNNOTED = {0: 100, EXIT_FAILED: 101}
-
-Shape = TypeVar("Shape")
 
 
 @dataclass(frozen=True)
@@ -100,7 +98,7 @@ def try_write_json(path: Path, value: msgspec.Struct) -> bool:
     return False
 
 
-def try_read_json(path: Path, shape: type[Shape]) -> Shape | None:
+def try_read_json[Shape](path: Path, shape: type[Shape]) -> Shape | None:
     """What ``try_write_json`` has written; None if that is missing or damaged."""
     with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeError):
         return msgspec.json.decode(path.read_bytes(), type=shape)

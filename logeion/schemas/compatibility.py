@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from .errors import SchemaError, SchemaLimitError, shorten_text
 from .schema import Incompatibility, Roles, Schema
@@ -12,10 +11,8 @@ from .schema import Incompatibility, Roles, Schema
 LEVELS = ("NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE")
 REASONS_MAX = 20
 
-_Version = TypeVar("_Version")
 
-
-def versions_to_compare(level: str, versions: Sequence[_Version]) -> Sequence[_Version]:
+def versions_to_compare[Version](level: str, versions: Sequence[Version]) -> Sequence[Version]:
     """Those of a subject's live versions, oldest first, that the level looks at. Only these need parsing."""
     if level not in LEVELS:
         raise SchemaError(f"unknown compatibility level '{shorten_text(level)}'; use one of {', '.join(LEVELS)}")

@@ -15,7 +15,7 @@ def format_schema_lines(format: str, text: str) -> list[str]:
     """The lines of a schema. In JSON, a part that fits into one line has one, so an Avro field is mostly a line."""
     try:
         return (text if format == "PROTOBUF" else _pretty_print_json(json.loads(text), "")).rstrip().split("\n")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text.rstrip().split("\n")
 
 

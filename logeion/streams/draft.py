@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import operator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -25,12 +25,9 @@ from .state.store import Row
 from .state.stored_schemas import Schemas
 from .state.stream_time import StreamTime
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 if TYPE_CHECKING:
 
-    class Record(topics.Record[K, V], frozen=True):
+    class Record[K, V](topics.Record[K, V], frozen=True):
         """``logeion.Record``, for handlers that take the key for granted. A table refuses the key None."""
 
         key: K
@@ -208,7 +205,7 @@ class Task:
         """The time of day at which the task took up its current run of records. A Driver has its own."""
         return self._draft.wall_ms
 
-    def send(
+    def send[K, V](
         self,
         topic: Topic[K, V],
         value: V | None = None,

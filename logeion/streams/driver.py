@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from logeion.client.codecs import SchemaCodec, SchemaDefinition
 from logeion.client.partitioner import by_murmur2
@@ -29,8 +29,6 @@ from .task.changelogs import global_table_rows, latest_rows_by_key, load_checkpo
 from .task.inputs import Fetched
 from .task.keys import KeyCheck
 
-K = TypeVar("K")
-V = TypeVar("V")
 # The first of January 2100: no real event time is ahead of this clock.
 START_MS = 4_102_444_800_000
 
@@ -72,7 +70,7 @@ class Driver:
     def __del__(self) -> None:
         self._close_stores()
 
-    def send(
+    def send[K, V](
         self,
         topic: Topic[K, V],
         value: V | None = None,
@@ -98,11 +96,11 @@ class Driver:
         self.now_ms += milliseconds
         self._process_until_idle()
 
-    def output(self, topic: Topic[K, V]) -> list[Record[K, V]]:
+    def output[K, V](self, topic: Topic[K, V]) -> list[Record[K, V]]:
         """All records of this topic so far, in the order of their commits."""
         return [self._decode_record(topic, where, raw) for where, raw in self._outputs[topic.name]]
 
-    def table(self, table: Lookup[K, V]) -> dict[K, V]:
+    def table[K, V](self, table: Lookup[K, V]) -> dict[K, V]:
         """The keys and values of all tasks. Raises StreamsError for a key that two tasks have."""
         topic = table.topic
         tasks = self._schemas[-1:] if table in self.processor.everywhere else self._schemas[:-1]
@@ -162,7 +160,7 @@ class Driver:
                     raise
                 self._commit_task(machine)
 
-    def _decode_record(self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
+    def _decode_record[K, V](self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
         if topic.types[2] != "avro":
             return topic.read(where, raw)
         writers = self._writers.get((*where, raw.offset), {})

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from sortedcontainers import SortedSet
 
@@ -20,8 +20,6 @@ from .state.rows import NEVER, Rows
 from .state.store import Row, Store
 from .tables import State, TableOf
 
-K = TypeVar("K")
-V = TypeVar("V")
 # A version's row begins with one of these. The value follows, as the table stores it.
 DELETED, PRESENT = b"\0", b"\1"
 
@@ -126,7 +124,7 @@ class Versions(State[Any, Any]):
         return rows, draft.time_ms
 
 
-class HistoryOf(TableOf[K, V]):
+class HistoryOf[K, V](TableOf[K, V]):
     """Its own rows have the last value of each key, for views. Look-ups go to ``versions``."""
 
     def __init__(self, name: str, topic: Topic[K, V], origin: Topic[Any, Any], versions: Versions) -> None:

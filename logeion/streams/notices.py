@@ -42,7 +42,7 @@ def warn_of_open_windows(processor: Processor, machines: list[Machine]) -> None:
 def _format_time(time_ms: int) -> str:
     try:
         return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    except (OverflowError, ValueError):  # a record may have any time
+    except OverflowError, ValueError:  # a record may have any time
         return f"{time_ms} ms"
 
 

@@ -7,7 +7,7 @@ import inspect
 import re
 from collections.abc import Callable
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 import msgspec
 
@@ -35,11 +35,8 @@ from .windows import (
 if TYPE_CHECKING:
     from typing_extensions import TypeForm
 
-K = TypeVar("K")
-V = TypeVar("V")
-A = TypeVar("A")
-Handler = Callable[[Record[K, V], Task], object]
-EventTime = Callable[[Record[K, V]], int]
+type Handler[K, V] = Callable[[Record[K, V], Task], object]
+type EventTime[K, V] = Callable[[Record[K, V]], int]
 
 
 class ProcessorInput(msgspec.Struct):
@@ -126,7 +123,7 @@ class Processor:
     def __repr__(self) -> str:
         return f"Processor({self.name!r})"
 
-    def on(
+    def on[K, V](
         self, topic: Topic[K, V], *, time: EventTime[K, V] | None = None
     ) -> Callable[[Handler[K, V]], Handler[K, V]]:
         """Decorates a handler of this topic's records. ``time`` gives a record's event time; default: its timestamp."""
@@ -140,10 +137,12 @@ class Processor:
         return register_handler
 
     @overload
-    def table(self, name: str, *, key: type[K], value: type[V], ttl: int | None = None) -> Table[K, V]: ...
+    def table[K, V](self, name: str, *, key: type[K], value: type[V], ttl: int | None = None) -> Table[K, V]: ...
 
     @overload
-    def table(self, name: str, *, key: TypeForm[K], value: TypeForm[V], ttl: int | None = None) -> Table[K, V]: ...
+    def table[K, V](
+        self, name: str, *, key: TypeForm[K], value: TypeForm[V], ttl: int | None = None
+    ) -> Table[K, V]: ...
 
     def table(self, name: str, *, key: Any, value: Any, ttl: int | None = None) -> Table[Any, Any]:
         """A table of the handlers. A key is deleted ``ttl`` milliseconds of stream time after its last assignment.
@@ -159,7 +158,7 @@ class Processor:
         return table
 
     @with_argument_checks
-    def table_of(
+    def table_of[K, V](
         self,
         topic: Topic[K, V],
         *,
@@ -225,7 +224,7 @@ class Processor:
         self.states.append(table)
         return table
 
-    def timer(
+    def timer[K](
         self, name: str, *, key: type[K], clock: Literal["event", "wall"] = "event"
     ) -> Callable[[Callable[[K, Task], object]], Timer[K]]:
         """Turns a function into a Timer, which fires by stream time or by the wall clock.
@@ -248,7 +247,7 @@ class Processor:
 
         return register_timer
 
-    def window(
+    def window[K, V, A](
         self,
         name: str,
         topic: Topic[K, V],
@@ -312,16 +311,16 @@ class Processor:
         return register_aggregation
 
     @overload
-    def repartition(
+    def repartition[K, V](
         self, topic: Topic[K, V], *, by: Callable[[Record[K, V]], K | None] | None = None, name: str | None = None
     ) -> Topic[K, V]: ...
 
     @overload
-    def repartition(
+    def repartition[K, V, A](
         self, topic: Topic[K, V], *, by: Callable[[Record[K, V]], A | None], key: type[A], name: str | None = None
     ) -> Topic[A, V]: ...
 
-    def repartition(
+    def repartition[V](
         self, topic: Topic[Any, V], *, by: Callable[[Any], Any] | None = None, key: Any = None, name: str | None = None
     ) -> Topic[Any, V]:
         """An input for ``on``, ``window`` and ``table_of``, in which equal keys meet wherever they lie in ``topic``.
@@ -434,7 +433,7 @@ class Processor:
             )
 
 
-def _tombstone_safe_event_time(time: EventTime[K, V]) -> EventTime[K, V]:
+def _tombstone_safe_event_time[K, V](time: EventTime[K, V]) -> EventTime[K, V]:
     """A tombstone has no field with a time."""
     return lambda record: record.timestamp_ms if record.value is None else time(record)
 
@@ -444,13 +443,13 @@ def _check_name(name: str) -> None:
         raise ConfigError(f"the name {name!r} becomes part of a topic's name: use letters, digits, '.', '_' and '-'")
 
 
-def _require_typed_topic(topic: Topic[K, V]) -> Topic[K, V]:
+def _require_typed_topic[K, V](topic: Topic[K, V]) -> Topic[K, V]:
     if not isinstance(topic, Topic):
         raise ConfigError(f"a processor takes topics with their types: write Topic({topic!r}, key=…, value=…)")
     return topic
 
 
-def _require_plain_function(function: A, *arguments: str) -> A:
+def _require_plain_function[A](function: A, *arguments: str) -> A:
     """Raises ConfigError for a function that would fail at each call: "skip" would then drop all records."""
     wanted = f"{function!r} must be a plain function of ({', '.join(arguments)}), without async and yield"
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or not callable(function):

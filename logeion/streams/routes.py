@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import msgspec
 
 from logeion.client.topics import Codec, Topic
 from logeion.wire.errors import ConfigError
 
-K = TypeVar("K")
-V = TypeVar("V")
 # The route of the records for an input's own handlers. They stay in their task.
 DIRECT = ""
 
 
-class Repartitioned(Topic[K, V]):
+class Repartitioned[K, V](Topic[K, V]):
     """The records of ``origin``, each in the task of the key that ``by`` gives it. No broker has this topic."""
 
     def __init__(self, name: str, origin: Topic[Any, V], key: type[K], by: Callable[[Any], K | None] | None) -> None:
@@ -34,7 +32,7 @@ class Repartitioned(Topic[K, V]):
         raise TypeError(f"{self.name} is a repartitioned input, so nothing can be sent to it: send to {self.origin!r}")
 
 
-def partitioning_key_encoder(key: type[K], codec: Codec) -> Topic[K, bytes]:
+def partitioning_key_encoder[K](key: type[K], codec: Codec) -> Topic[K, bytes]:
     """Encodes the bytes by which a key is placed. They are JSON if possible, so that inputs of two codecs meet."""
     if hasattr(key, "DESCRIPTOR"):
         return Topic("keys", key=key, codec="protobuf")

@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from operator import itemgetter
-from typing import Any, Generic, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, overload
 
 from logeion.client import topics
 from logeion.client.codecs import SchemaCodec
@@ -20,9 +20,6 @@ from .state.outlines import build_type_outline
 from .state.rows import Rows
 from .state.stored_schemas import Schema, Schemas
 
-K = TypeVar("K")
-V = TypeVar("V")
-D = TypeVar("D")
 _REQUIRED: Any = object()
 # During a call whose keys are sampled: each state that the call has used, with the key.
 USED_KEYS: ContextVar[list[tuple[object, object]] | None] = ContextVar("used keys", default=None)
@@ -36,7 +33,7 @@ class Due(NamedTuple):
     value: bytes | None
 
 
-class State(Generic[K, V]):
+class State[K, V]:
     """Something that a processor keeps by key. ``topic`` holds its rows; ``shape`` must not change while it has any."""
 
     def __init__(self, name: str, topic: Topic[K, V], kind: str) -> None:
@@ -49,7 +46,7 @@ class State(Generic[K, V]):
         self._encode_key, self._encode_value, self._decode_value = topic.state_coders
         # The codec of its values, if they are Avro.
         self.avro: SchemaCodec | None = topic.schemas.get("value") if topic.types[2] == "avro" else None
-        self._schema: Schema | None = None  # a cached_property would make all attributes slower in Python 3.11
+        self._schema: Schema | None = None  # a cached_property would give the object a dict, which slows its attributes
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.name!r})"
@@ -100,7 +97,7 @@ class State(Generic[K, V]):
     def _format_value_error(self, value: object, cause: Exception) -> str:
         return f"{self!r} cannot hold {value!r:.80}: {cause}"
 
-    def decoded(self, decode: Callable[[bytes], D], stored: bytes) -> D:
+    def decoded[D](self, decode: Callable[[bytes], D], stored: bytes) -> D:
         """Internal: a stored key or value. Raises StreamsError."""
         try:
             return decode(stored)
@@ -111,7 +108,7 @@ class State(Generic[K, V]):
             ) from cause
 
 
-class Lookup(State[K, V]):
+class Lookup[K, V](State[K, V]):
     """A table that can only be read. Each value that it returns is a copy."""
 
     def _get_stored_bytes(self, key: bytes) -> bytes | None:
@@ -124,7 +121,7 @@ class Lookup(State[K, V]):
     def get(self, key: K) -> V | None: ...
 
     @overload
-    def get(self, key: K, default: D) -> V | D: ...
+    def get[D](self, key: K, default: D) -> V | D: ...
 
     def get(self, key: K, default: Any = None) -> Any:
         """The key's value, or ``default``."""
@@ -157,7 +154,7 @@ class Lookup(State[K, V]):
             yield self.decoded(self.topic.decode_key, key), self.decoded(self._decode_value, value)
 
 
-class Copied(Lookup[K, V]):
+class Copied[K, V](Lookup[K, V]):
     """The payloads of the topic ``origin``. A later class finds all in them that a consumer would find."""
 
     def __init__(self, name: str, topic: Topic[K, V], origin: Topic[Any, Any]) -> None:
@@ -183,7 +180,7 @@ class Copied(Lookup[K, V]):
         return payload if self.avro is None else schemas.encode_avro_row(self.name, payload, writer)
 
 
-class TableOf(Copied[K, V]):
+class TableOf[K, V](Copied[K, V]):
     """The newest value of each key in the task's partition of an input."""
 
     def on_record(self, record: Record[K, V | None], task: Task) -> None:
@@ -192,7 +189,7 @@ class TableOf(Copied[K, V]):
         draft.put_row(rows, self.encoded_key(record.key), self.encode_row(record, draft.raw, draft.schemas))
 
 
-class Everywhere(Copied[K, V]):
+class Everywhere[K, V](Copied[K, V]):
     """The newest value of each key in all partitions of ``topic``. The tasks of a process share one copy."""
 
     def _current_schemas(self) -> Schemas:
@@ -205,7 +202,7 @@ class Everywhere(Copied[K, V]):
         return current_draft_and_rows(self)[0].everywhere.store.items(self.topic.name)
 
 
-class Table(Lookup[K, V]):
+class Table[K, V](Lookup[K, V]):
     """A table that handlers write. Only an assignment changes it. ``topic`` is its changelog."""
 
     def __init__(self, name: str, topic: Topic[K, V], ttl_ms: int | None) -> None:
@@ -225,7 +222,7 @@ class Table(Lookup[K, V]):
     def pop(self, key: K) -> V: ...
 
     @overload
-    def pop(self, key: K, default: D) -> V | D: ...
+    def pop[D](self, key: K, default: D) -> V | D: ...
 
     def pop(self, key: K, default: Any = _REQUIRED) -> Any:
         """Deletes the key and returns its value. Without ``default`` a missing key raises KeyError."""
@@ -237,7 +234,7 @@ class Table(Lookup[K, V]):
         return value
 
 
-class Timer(State[K, bytes]):
+class Timer[K](State[K, bytes]):
     """A function that is called once for a key, at a time. Each key has at most one such time."""
 
     def __init__(self, name: str, topic: Topic[K, bytes], clock: str, fire: Callable[[K, Task], object]) -> None:
@@ -268,7 +265,9 @@ class Timer(State[K, bytes]):
         return Due(lambda task: self._fire(decoded, task), key, None)
 
 
-def merge_task_items(table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, D]]]) -> Iterator[tuple[bytes, D]]:
+def merge_task_items[D](
+    table: Lookup[Any, Any], tasks: Iterable[Iterable[tuple[bytes, D]]]
+) -> Iterator[tuple[bytes, D]]:
     """The stored items of all tasks, in order of the keys. Raises StreamsError for a key that two tasks have."""
     before = None
     for key, value in heapq.merge(*tasks, key=itemgetter(0)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from logeion.client.admin.retention import fetch_retention
 from logeion.client.blocking.background import get_background_loop
@@ -28,12 +28,10 @@ from .task.checkpoint import CHECKPOINT_KEY
 from .task.inputs import Fetched
 from .task.table_gaps import TombstoneWatch
 
-K = TypeVar("K")
-V = TypeVar("V")
 WAIT_S, SCHEMAS_WAIT_S = 0.1, 0.01
 
 
-class View(Lookup[K, V]):
+class View[K, V](Lookup[K, V]):
     """The committed keys and values of all tasks, in a temporary file that a thread keeps current.
 
     Any thread may read it. Once it cannot follow any more, each read raises the reason.
@@ -180,7 +178,7 @@ class View(Lookup[K, V]):
                             self._store.write_rows_and_offsets({f"schemas {tp.partition}": rows}, {})
                             self._readings.pop(tp.partition, None)
                 behind, wait_s = [tp for tp in behind if news[tp].offset < spans[tp].end], SCHEMAS_WAIT_S
-        except (TopicAuthorizationFailedError, StreamsError):
+        except TopicAuthorizationFailedError, StreamsError:
             log.warning("%r cannot notice a changed class while it cannot read %s", self, self._checkpoints)
             self._checkpoints = None
 
@@ -235,7 +233,7 @@ class View(Lookup[K, V]):
             raise self._error.with_traceback(None)
 
 
-def view(client: Client, table: Lookup[K, V]) -> View[K, V]:
+def view[K, V](client: Client, table: Lookup[K, V]) -> View[K, V]:
     """Follows a table of a processor that runs elsewhere. Its ``with`` waits until it has caught up, and closes it.
 
     Make the view after a fork. It takes a blocking client; under asyncio, make it in ``asyncio.to_thread``.

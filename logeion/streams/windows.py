@@ -6,7 +6,7 @@ import abc
 import functools
 import re
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from .draft import Draft, Record, Task, current_draft_and_rows
 from .state.rows import Rows
 from .tables import Due, State
 
-K = TypeVar("K")
-A = TypeVar("A")
 START_HEADER, END_HEADER = "logeion.window.start", "logeion.window.end"
 LATE_HEADER = "logeion.late.timestamp"
 DEFAULT_GRACE_MS = 10_000
@@ -97,7 +95,7 @@ class Session(msgspec.Struct, frozen=True):
         _check_grace(self.grace)
 
 
-class Window(msgspec.Struct, Generic[K, A], frozen=True):
+class Window[K, A](msgspec.Struct, frozen=True):
     """A closed window of one key."""
 
     key: K

@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from logeion.actors.kinds import EACH_NODE, ROOT, WHILE_NEEDED, kinds_with_placement
 from logeion.actors.runtime import signals
@@ -44,8 +44,6 @@ ASK_S = 1.0
 POLL_S = 0.01
 # The longest time that a node lets a fault last.
 LASTING_S = 3600.0
-
-T = TypeVar("T")
 
 
 class Actor(NamedTuple):
@@ -479,13 +477,13 @@ async def _fetch_metadata(address: str) -> Metadata | None:
                 answer = await connection.request(METADATA, MetadataRequest(topics=None), timeout_s=ASK_S)
             finally:
                 connection.close()
-    except (ClientError, KafkaError, TimeoutError):
+    except ClientError, KafkaError, TimeoutError:
         return None
     seen.apply_response(cast(MetadataResponse, answer), everything=True)
     return seen
 
 
-def _poll_until(attempt: Callable[[], T | None], timeout_s: float, wanted: Callable[[], str]) -> T:
+def _poll_until[T](attempt: Callable[[], T | None], timeout_s: float, wanted: Callable[[], str]) -> T:
     deadline = clock.now() + timeout_s
     while not (found := attempt()):
         if clock.now() > deadline:

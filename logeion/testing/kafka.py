@@ -7,7 +7,7 @@ import contextlib
 import uuid
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 from logeion.client import clock
 from logeion.client.admin.admin import Admin, Configs
@@ -38,7 +38,6 @@ POLL_S = 0.01
 # How long an exact count must hold: a double often follows its original closely.
 QUIET_S = 0.5
 
-T = TypeVar("T")
 Isolation = Literal["read_committed", "read_uncommitted"]
 
 
@@ -284,7 +283,7 @@ class Kafka:
             lines.append(f"(the records are not available: {error})")
         return "\n".join(lines)
 
-    def _run_with_cluster(self, work: Callable[[Cluster], Coroutine[Any, Any, T]], timeout_s: float = CALL_S) -> T:
+    def _run_with_cluster[T](self, work: Callable[[Cluster], Coroutine[Any, Any, T]], timeout_s: float = CALL_S) -> T:
         async def connect_and_run() -> T:
             if self._cluster is None:
                 self._cluster = Cluster(self.bootstrap, client_id=CLIENT_ID, deadline_s=CALL_S, security=self._security)
@@ -384,7 +383,7 @@ async def list_non_internal_topics(cluster: Cluster) -> list[str]:
     return [info.name for info in await Admin(cluster).topics() if not info.name.startswith("__")]
 
 
-async def _poll_until(
+async def _poll_until[T](
     attempt: Callable[[], Coroutine[Any, Any, T | None]], timeout_s: float, wanted: Callable[[], str]
 ) -> T:
     deadline = clock.now() + timeout_s

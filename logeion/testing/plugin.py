@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import pytest
 
@@ -30,9 +30,6 @@ RUNNING: pytest.StashKey[dict[str, Running]] = pytest.StashKey()
 UNREPORTED: pytest.StashKey[list[str]] = pytest.StashKey()
 IGNORED = "logeion settings without effect"
 LOG_AT: pytest.StashKey[dict[str, int]] = pytest.StashKey()
-
-
-R = TypeVar("R", bound="Running")
 
 
 class TopicFactory(Protocol):
@@ -114,7 +111,7 @@ def logeion_registry(request: pytest.FixtureRequest, tmp_path_factory: pytest.Te
 
 
 @contextlib.contextmanager
-def _run_for_session(request: pytest.FixtureRequest, name: str, running: R) -> Iterator[R]:
+def _run_for_session[R: "Running"](request: pytest.FixtureRequest, name: str, running: R) -> Iterator[R]:
     running.start()
     request.config.stash.setdefault(UNREPORTED, []).extend(f"{name}: {line}" for line in running.warnings)
     known = request.config.stash.setdefault(RUNNING, {})
@@ -247,7 +244,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     """Repairs the cluster before the test's topics are deleted and the next test begins."""
     try:
         cluster = item.config.stash.get(RUNNING, {}).get(CLUSTER)

@@ -115,7 +115,7 @@ class Proxy:
             if self.target is not None:
                 broker = await asyncio.open_connection(*self.target, limit=1 << 20)
                 await Passage(self, (reader, writer), broker).run()
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
+        except OSError, asyncio.IncompleteReadError, asyncio.CancelledError:
             pass  # one side closed its connection; the other one is closed below
         finally:
             writer.transport.abort()

@@ -22,7 +22,7 @@ from fastcrc import crc64
 from logeion import host
 
 from .stores import ConflictError, Listed, MissingObjectError, Stored, StoreError
-from .threaded import T, ThreadedStore
+from .threaded import ThreadedStore
 
 PARTIAL = "~partial"
 # As in the data directory, other users cannot read the records.
@@ -39,7 +39,7 @@ class DirectoryStore(ThreadedStore):
         self._root = root
         self._clean_at = 0.0
 
-    def _call_translating_errors(self, call: Callable[[], T]) -> T:
+    def _call_translating_errors[T](self, call: Callable[[], T]) -> T:
         try:
             if not self._root.is_dir():
                 raise StoreError(f"the directory {self._root} does not exist; create it, or mount it")
@@ -97,7 +97,7 @@ class DirectoryStore(ThreadedStore):
         try:
             with os.scandir(self._root / prefix) as entries:
                 keys = sorted(prefix + entry.name + "/" * entry.is_dir(follow_symlinks=False) for entry in entries)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return
         for key in keys:
             if key.endswith("/"):
@@ -171,7 +171,7 @@ def _try_lock_file(file: BinaryIO, path: Path) -> bool:
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         return os.path.samestat(os.fstat(file.fileno()), os.stat(path))
-    except (BlockingIOError, FileNotFoundError):
+    except BlockingIOError, FileNotFoundError:
         return False
 
 

@@ -11,14 +11,11 @@ A reference has the size and the checksum of its object, so checksums chain from
 from __future__ import annotations
 
 import re
-from typing import TypeVar
 
 import msgspec
 from fastcrc import crc32
 
 from .stores import StoreError
-
-T = TypeVar("T")
 
 FORMAT = 1
 _HEAD = re.compile(rb"logeion-tier (\d{1,9}) ([0-9a-f]{8})\n")
@@ -56,7 +53,7 @@ def encode_object(value: object) -> bytes:
     return b"logeion-tier %d %08x\n%b" % (FORMAT, checksum(body), body)
 
 
-def decode_object(data: bytes | memoryview, kind: type[T], key: str) -> T:
+def decode_object[T](data: bytes | memoryview, kind: type[T], key: str) -> T:
     """The value in the object ``key``. Raises ``DamagedObjectError``, or ``StoreError`` for an unknown format."""
     head = _HEAD.match(data)
     if head is not None and int(head[1]) != FORMAT:

@@ -121,7 +121,7 @@ def _choose_log_start(chain: list[_Segment], asides: list[tuple[SetAside, Manife
     return max(first, start)
 
 
-async def _read_object(remote: RemoteLog, name: str, kind: type[objects.T]) -> tuple[objects.T, Ref]:
+async def _read_object[T](remote: RemoteLog, name: str, kind: type[T]) -> tuple[T, Ref]:
     data = bytes((await remote.store.get(remote.prefix + name)).data)
     return objects.decode_object(data, kind, remote.prefix + name), Ref.from_data(name, data)
 

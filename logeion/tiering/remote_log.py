@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from weakref import WeakValueDictionary
 
 from . import manifest, names, objects
@@ -13,8 +13,6 @@ from .chunks import Index
 from .manifest import Manifest, SetAside, Span
 from .objects import Ref
 from .stores import ObjectStore
-
-T = TypeVar("T")
 
 DECODED_BYTES = 4 << 20
 
@@ -112,7 +110,7 @@ class RemoteLog:
                 return span.level > 0 and await self.spans_contain_stem(await self.read_manifest_page(span), stem)
         return False
 
-    async def _read_and_decode_cached(self, ref: Ref, kind: type[T]) -> T:
+    async def _read_and_decode_cached[T](self, ref: Ref, kind: type[T]) -> T:
         async with self._loading.setdefault(ref, asyncio.Lock()):
             value = self._decoded.get(self.prefix, ref)
             if value is None:

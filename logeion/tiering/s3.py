@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from logeion.wire.errors import ConfigError
 
 from .stores import ConflictError, Listed, MissingObjectError, Stored, StoreError
-from .threaded import T, ThreadedStore
+from .threaded import ThreadedStore
 
 if TYPE_CHECKING:
     import obstore.store
@@ -79,7 +79,7 @@ class S3Store(ThreadedStore):
         self._made: dict[bool, tuple[Access, obstore.store.S3Store]] = {}
         self._making = threading.Lock()
 
-    def _call_translating_errors(self, call: Callable[[], T]) -> T:
+    def _call_translating_errors[T](self, call: Callable[[], T]) -> T:
         try:
             import obstore  # noqa: F401  # ARCHITECTURE.md#late-imports
             from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError

@@ -7,11 +7,9 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from .stores import OBJECT_BYTES_MAX, PAGE_MAX, Listed, Stored, StoreError, validate_object_key
 
-T = TypeVar("T")
 THREADS, BUSY_S = 32, 0.02
 
 
@@ -43,7 +41,7 @@ class ThreadedStore(ABC):
         folder = prefix and validate_object_key(prefix.removesuffix("/")) + "/"
         return await self._run_in_thread("list", folder, lambda: self._list(folder, after, limit))
 
-    async def _run_in_thread(self, verb: str, key: str, call: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, verb: str, key: str, call: Callable[[], T]) -> T:
         what = f"cannot {verb} {self.url}/{key[:1024]}"
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -64,7 +62,7 @@ class ThreadedStore(ABC):
             raise StoreError(f"the object has {size} bytes, but at most {bytes_max} are expected")
 
     @abstractmethod
-    def _call_translating_errors(self, call: Callable[[], T]) -> T:
+    def _call_translating_errors[T](self, call: Callable[[], T]) -> T:
         """Make the call, and turn its errors into ``StoreError``."""
 
     @abstractmethod

@@ -44,7 +44,7 @@ def choose_letters_retention_ms(brokers: Sequence[Mapping[str, str]]) -> int | N
         ]
         # A redrive's position is a group's offset. A letter that outlives it would be sent again.
         kept_ms = min(LETTERS_KEPT_MS, min(int(broker[OFFSETS_KEPT]) for broker in brokers) * 60_000)
-    except (StopIteration, KeyError, ValueError):  # no broker has answered, or one hides a setting
+    except StopIteration, KeyError, ValueError:  # no broker has answered, or one hides a setting
         return None
     return kept_ms if all(0 <= default_ms < kept_ms for default_ms in defaults_ms) else None
 

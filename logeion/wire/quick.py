@@ -40,7 +40,7 @@ class QuickResponse:
         """What ``encode_response`` would return; None unless this is the usual response, and its values fit."""
         try:
             return self._encode_frame(version, correlation_id)
-        except (UnusualError, struct.error):
+        except UnusualError, struct.error:
             return None
 
     @abstractmethod

@@ -12,11 +12,10 @@ from .errors import SaslAuthenticationFailedError
 
 PLAIN, OAUTHBEARER = "PLAIN", "OAUTHBEARER"
 
-Conversation = Generator[bytes, bytes, None]
+Conversation = Generator[bytes, bytes]
 """A client's side: it yields each message and is sent the broker's answer. It ends when the client is authenticated."""
 
-# How often a group may repeat, because each repetition takes memory. A possessive group would take none, but Python
-# before 3.11.5 matches such groups wrongly.
+# How often a group may repeat, because each repetition takes memory.
 REPEATS = 16_384
 # A user's name as RFC 5801 writes it, and the header that SCRAM and OAUTHBEARER share. Kafka has no channel binding.
 NAME = rf"(?:[^\x00=,]++|=2C|=3D){{1,{REPEATS}}}"

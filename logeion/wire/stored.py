@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import struct
 from functools import cache
-from typing import TypeVar, cast
+from typing import cast
 
 from .decoding import compile_decoder
 from .encoding import compile_encoder
 from .error_base import EncodeError, MalformedError, TruncatedError
 from .fields import Struct
-
-Body = TypeVar("Body", bound=Struct)
 
 # How many array elements one key or value may have in all.
 ELEMENTS_MAX = 16_000_000
@@ -27,7 +25,7 @@ def encode_internal_topic_struct(body: Struct, version: int, flexible: bool) -> 
         raise EncodeError(f"{type(body).__name__}: {cause}") from cause
 
 
-def decode_internal_topic_struct(
+def decode_internal_topic_struct[Body: Struct](
     kind: type[Body], data: bytes | memoryview, version: int, flexible: bool, at: int = 0
 ) -> Body:
     """The struct that begins at byte ``at``. Bytes after it are ignored, as in Kafka. Raises ``WireError``."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from tests.checker.history import Fault
 from tests.checker.tables import Processes, Tables
@@ -15,7 +15,7 @@ PERCENTILES = (50, 90, 99, 100)
 
 
 # (start, end): a time without an acknowledgement although a send was waiting for one
-Gap: TypeAlias = "tuple[float, float]"
+type Gap = tuple[float, float]
 
 
 def gaps(tables: Tables) -> list[Gap]:

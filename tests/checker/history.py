@@ -41,15 +41,15 @@ import gc
 import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
-Value: TypeAlias = "int | str"
+type Value = int | str
 # (t_inv, i, op, t_ret, proc, type, [[offset, v], …], epoch | None, leader | None)
-Send: TypeAlias = "tuple[float, int, int, float, int | str, str, list[list[Any]], int | None, int | str | None]"
+type Send = tuple[float, int, int, float, int | str, str, list[list[Any]], int | None, int | str | None]
 # (t_inv, i, op, t_ret, proc, type, [[offset, v], …], rebalanced, group, generation)
-Poll: TypeAlias = "tuple[float, int, int, float, int | str, str, list[list[Any]], bool, str, int]"
+type Poll = tuple[float, int, int, float, int | str, str, list[list[Any]], bool, str, int]
 
 SENDS, POLLS, ENDS, COMMITS, COMMITTED, FINALS, REPLICAS, SEEKS, OWNED, EPOCHS, REACHED = range(KINDS := 11)
 # How many bytes of input one shard may hold. A decoded operation takes about four times the memory of its line.
@@ -106,7 +106,7 @@ class Assigned(NamedTuple):
     subscribed: bool
 
 
-Events: TypeAlias = "dict[str, tuple[list[Any], ...]]"
+type Events = dict[str, tuple[list[Any], ...]]
 
 
 class History:

@@ -51,7 +51,7 @@ def check_examples(found: list[tuple[str, str]], folder: Path, environment: dict
         wanted = [".*".join(map(re.escape, line.split("…"))) for line in as_lines(expected)]
         if "  …  " in expected:  # such a cell decides the width of its column
             wanted = [re.sub(r"(\\ ){2,}", " {2,}", line) for line in wanted]
-        if len(shown) != len(wanted) or not all(map(re.fullmatch, wanted, shown)):
+        if len(shown) != len(wanted) or not all(map(re.fullmatch, wanted, shown, strict=False)):
             other.append("\n".join(("$ " + command, *shown)))
     assert not other, "the page says otherwise:\n" + "\n".join(other)
 

@@ -114,7 +114,7 @@ def test_any_timestamp_can_be_shown(timestamp: int, told: str | None) -> None:
         ('{"headers": ["a", "1", "b"]}', "`headers` must be"),
         ('{"headers": {"a": 1}}', "`headers` must be"),
         ('{"topic": "t", "value_size": 3}', "unknown field `value_size`"),
-        # From Python 3.14 on, only the size of the stack limits the depth.
+        # Only the size of the stack limits the depth.
         pytest.param('{"value": ' + "[" * 2_000_000, "nested too deeply", id="deep"),
         ('{"value": "a"', "truncated"),
         ('{"value_base64": "?"}', "base64"),

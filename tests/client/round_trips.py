@@ -67,7 +67,7 @@ def _of_default_json(topic: Topic[Any, Any], value: Any) -> Iterator[str]:
         # A field that was not read has not come back, even if its default happens to be the value.
         if plain(back) != plain(value) or back.model_dump_json(exclude_unset=True) != back.model_dump_json():
             return
-    except (TypeError, ValueError, AttributeError):
+    except TypeError, ValueError, AttributeError:
         return
     try:
         if plain(topic.decode_value(data)) != plain(value) or topic.encode(None, value)[1] != data:

@@ -54,7 +54,7 @@ def with_peer(answers: list[Answer], work: Callable[[Address], Awaitable[None]])
                     writer.write(data)
                 else:
                     await reader.read()
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 pass
             finally:
                 writer.close()

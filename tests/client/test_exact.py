@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 
 import msgspec
 import numpy as np
@@ -19,14 +19,12 @@ from logeion.client.codecs.exact import Coding, build_round_trip_encoder
 from tests.client import round_trips
 from tests.harness.protos import message_class
 
-T = TypeVar("T")
-
 
 class Reading(msgspec.Struct):
     celsius: float | None
 
 
-class Page(msgspec.Struct, Generic[T]):
+class Page[T](msgspec.Struct):
     items: list[T]
     more: Any = None
 
@@ -48,7 +46,7 @@ class Stats(BaseModel):
 
 
 class Early(BaseModel):
-    later: "Later" = Field(alias="Later")
+    later: Later = Field(alias="Later")
 
 
 EARLY = Topic("t", key=Early, value=Early)
@@ -71,7 +69,7 @@ class Login(BaseModel):
 
 
 class Chain(BaseModel):
-    next: "Chain | None" = None
+    next: Chain | None = None
 
 
 def back(kind: Any, value: Any, codec: Any = "json") -> Any:

@@ -193,7 +193,7 @@ def test_workers_that_were_forked_connect_anew(bootstrap: str, topic: str) -> No
         assert producer.send(topic, b"parent").result(10).offset == 7
 
 
-# From 3.12 on, Python itself warns of each fork in a program with threads.
+# Python itself warns of each fork in a program with threads.
 FORK_WARNING = "-Wignore:This process:DeprecationWarning"
 PRELOADED = """
 import gc, os, sys, logeion

@@ -97,7 +97,7 @@ def test_a_commit_ends_before_the_first_failed_send(client, source, small, group
                         expected[partition] = min(expected[partition], before[partition])
                 if sum(taken) == PARTITIONS * EACH:
                     records.commit()
-    assert committed(client, group) == list(map(min, expected, taken))
+    assert committed(client, group) == list(map(min, expected, taken, strict=False))
     assert any(send in shared_sends for send in bad_sends)
 
 

@@ -50,7 +50,7 @@ class Line:
 
 @dataclasses.dataclass
 class Chain:
-    next: "Chain | None"
+    next: Chain | None
 
 
 PAYMENT, PAID = (

@@ -71,7 +71,7 @@ def ask_store(cluster: Cluster, message: m.Message) -> Any:
         try:
             with BlockingLane(next(paths), "test") as lane:
                 return lane.request(message, iter([ANSWER_S] * 100))
-        except (OSError, EOFError, StopIteration):
+        except OSError, EOFError, StopIteration:
             return None
 
     return until(answer, READY_S, "the store answers")

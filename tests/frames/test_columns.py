@@ -7,7 +7,7 @@ import enum
 import json
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -22,8 +22,6 @@ from logeion.client.frames.kinds import Kind, Path, collection_column_type, find
 from logeion.client.frames.of_schemas import column_type_of_schema
 from logeion.client.frames.of_types import column_type_of_hint
 from logeion.schemas import PayloadError, SchemaLimitError, parse_schema
-
-T = TypeVar("T")
 
 
 def shown(kind: Kind) -> Any:
@@ -54,7 +52,7 @@ class Paid(msgspec.Struct, tag=True, array_like=False):
     by: str | msgspec.UnsetType = msgspec.UNSET
 
 
-class Box(msgspec.Struct, Generic[T]):
+class Box[T](msgspec.Struct):
     content: T
 
 

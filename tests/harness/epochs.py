@@ -14,7 +14,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -28,7 +28,7 @@ KEPT = 4_000
 METADATA = "__cluster_metadata-0"
 BATCH_MAX = 64 << 20
 # (offset, value) of each record of a batch.
-Records: TypeAlias = "list[tuple[int, int]]"
+type Records = list[tuple[int, int]]
 
 
 class Batch(NamedTuple):

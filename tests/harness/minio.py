@@ -93,7 +93,7 @@ class Minio:
         try:
             connection.request("GET", "/minio/health/cluster")
             return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         finally:
             connection.close()

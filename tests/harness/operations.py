@@ -14,13 +14,11 @@ def operations(work: Callable[[], object]) -> int:
 
     def trace(frame: FrameType, event: str, argument: Any) -> Any:
         nonlocal count
-        # From Python 3.12 on, only a frame that has its ``f_trace`` can switch opcodes on.
+        # Only a frame that has its ``f_trace`` can switch opcodes on.
         frame.f_trace, frame.f_trace_opcodes, frame.f_trace_lines = trace, True, False
         count += event == "opcode"
         return trace
 
-    # Python 3.12 traces opcodes only if some frame has asked for them before ``settrace``.
-    sys._getframe().f_trace_opcodes = True
     before = sys.gettrace()
     sys.settrace(trace)
     try:

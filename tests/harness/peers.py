@@ -202,7 +202,7 @@ ENVIRONMENTS = {
     "quixstreams": "quixstreams==3.28.2",
     "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
     "ddtrace": "ddtrace==4.18.1 opentelemetry-api==1.46.2",
-    "datadog-checks": "datadog-checks-base[deps]==38.7.0",
+    "datadog-checks": "datadog-checks-base[deps]==38.5.0",
     "old-asgiref": "asgiref==3.8.1",  # the oldest that Django 5.2 allows
 }
 

@@ -76,7 +76,7 @@ def attempt(ask: Callable[[], Answer]) -> Answer | None:
     """The answer; None if the registry is down, has no writer, or does not know the outcome."""
     try:
         answer = ask()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     return None if answer.code in (50002, 50004) else answer
 

@@ -119,7 +119,7 @@ class SecuredClient(WireClient):
         """Whether the broker closes the connection without another byte."""
         try:
             return not self.socket.recv(1)
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             return True
 
 

@@ -10,12 +10,10 @@ import asyncio
 import selectors
 import time
 from collections.abc import Awaitable
-from typing import TypeVar
 from unittest import mock
 
 from logeion.client import clock
 
-T = TypeVar("T")
 # What one turn of the loop takes, so that timers also fire in a loop that never waits.
 TURN_S = 0.00002
 
@@ -50,7 +48,7 @@ def now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def run(work: Awaitable[T], seconds: float = 30.0) -> T:
+def run[T](work: Awaitable[T], seconds: float = 30.0) -> T:
     """``asyncio.run`` with a deadline. The client's timers follow the same clock."""
     with asyncio.Runner(loop_factory=_Loop) as runner, mock.patch.object(clock, "now", runner.get_loop().time):
         return runner.run(asyncio.wait_for(work, seconds))

@@ -187,11 +187,6 @@ def product_files_with(pattern: str) -> set[str]:
     return {str(path.relative_to(ROOT)) for path in paths if re.search(pattern, path.read_text())}
 
 
-def test_no_pattern_has_a_possessive_group() -> None:
-    """Debian's Python 3.11.2 matches such groups wrongly."""
-    assert not product_files_with(r"(?<!\\)\)([*+?]|\{[\w,{}]+\})\+")
-
-
 def test_the_manual_lists_every_file_that_asks_what_the_platform_has() -> None:
     asking = product_files_with(
         r"(has|get)attr\((os|ssl|socket|signal|select|time|mmap|fcntl|asyncio|_libc),|sys\.(platform|version_info)"

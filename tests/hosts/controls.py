@@ -266,7 +266,7 @@ def main() -> None:
     for name in NAMES:
         try:
             getattr(Controls(rack), name)()
-        except (AssertionError, OSError):
+        except AssertionError, OSError:
             failures[name] = traceback.format_exc()
     (rack.folder / "controls.json").write_text(json.dumps(failures))
     rack.close()

@@ -28,7 +28,7 @@ def _died(step: int | None, *, compact: bool) -> tuple[DyingDisk, Told]:
     disk.dies_at = step
     try:
         _run(disk, told, compacted=compact)
-    except (Crash, StorageError):
+    except Crash, StorageError:
         assert step is not None
     disk.crash_process()
     disk.dies_at = None

@@ -68,7 +68,7 @@ def steps(page: str) -> Iterator[Step]:
 
 def is_all_of(expected: str, screen: str) -> bool:
     wanted, shown = _lines(expected), _lines(screen)
-    return len(wanted) == len(shown) and all(map(_fits, wanted, shown))
+    return len(wanted) == len(shown) and all(map(_fits, wanted, shown, strict=False))
 
 
 def is_part_of(expected: str, screen: str) -> bool:

@@ -126,5 +126,5 @@ def drop_new_fields(found: Any, expected: Any) -> Any:
     if isinstance(found, dict) and isinstance(expected, dict):
         return {key: drop_new_fields(value, expected[key]) for key, value in found.items() if key in expected}
     if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
-        return list(map(drop_new_fields, found, expected))
+        return list(map(drop_new_fields, found, expected, strict=False))
     return found

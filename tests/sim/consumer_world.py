@@ -295,7 +295,7 @@ class Program:
                 while not self.consumer.closing.begun:
                     try:
                         await read()
-                    except (Refused, DeadlineError):
+                    except Refused, DeadlineError:
                         if not self.outputs:
                             self.world.violated("a program gets the error of a send that is reported already")
                         self.excuse_repeats(has_asked=True)
@@ -482,7 +482,7 @@ class Program:
         try:
             await source.wait_for_other_sends()
             member, offsets = source.group_identity, source.collect_offsets_to_commit()
-        except (IllegalGenerationError, Refused):
+        except IllegalGenerationError, Refused:
             return await source.rewind_to_committed()
         await asyncio.sleep(self.random.uniform(0, world.latency_s))
         commit = commit_message(member.generation, member.member_id, {tp[1]: at.offset for tp, at in offsets.items()})

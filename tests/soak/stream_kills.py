@@ -176,7 +176,7 @@ class Instances(Workload):
 
     def _wait_for_all_tasks(self) -> None:
         before = list(self._offsets)
-        self._wait(lambda: all(map(int.__gt__, self._offsets, before)), "a commit of each task")
+        self._wait(lambda: all(map(int.__gt__, self._offsets, before, strict=False)), "a commit of each task")
 
     def _hold(self, number: int, point: str) -> Load:
         """The instance of this folder, once it has reached the point."""

@@ -31,7 +31,7 @@ def left(folder: str) -> list[int]:
         try:
             if any(folder in part for part in process.cmdline()) or f"{folder}/" in str(process.open_files()):
                 found.append(process.pid)
-        except (psutil.NoSuchProcess, psutil.AccessDenied):
+        except psutil.NoSuchProcess, psutil.AccessDenied:
             continue
     return found
 

@@ -29,7 +29,7 @@ def run(pytester: pytest.Pytester, *arguments: str) -> pytest.RunResult:
 def test_the_plugin_loads_nothing_heavy_until_a_fixture_is_asked_for(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Other plugins may load what they like. pytest's own for debugging loads asyncio from Python 3.14 on.
+    # Other plugins may load what they like. pytest's own for debugging loads asyncio.
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     pytester.makepyfile(
         f"""

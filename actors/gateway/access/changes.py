@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolationError
 
@@ -18,8 +17,6 @@ from ..port.connection import Exchange
 
 log: logging.Logger = logging.getLogger(__name__)
 
-Item = TypeVar("Item")
-Reply = TypeVar("Reply", m.SecurityAltered, m.AclsDeleted)
 Result = tuple[int, str | None]
 
 # These requests carry no timeout; their clients wait 30 s or more.
@@ -49,14 +46,16 @@ def log_change(exchange: Exchange, change: str) -> None:
     log.info("%r at %s has %s", connection.principal, connection.peer[0], change)
 
 
-async def commit_security_change(cluster: ClusterView, message: m.Message, expected: type[Reply]) -> Reply:
+async def commit_security_change[Reply: (m.SecurityAltered, m.AclsDeleted)](
+    cluster: ClusterView, message: m.Message, expected: type[Reply]
+) -> Reply:
     """The Controller's answer, once this gateway obeys the change. Raises KafkaError."""
     # The Controller of an older release could not even read the message.
     check_security_supported(cluster.image)
     return await commit_and_wait_applied(cluster, message, expected, Deadline(TIMEOUT_S))
 
 
-async def commit_item_changes(
+async def commit_item_changes[Item](
     cluster: ClusterView,
     items: Sequence[Item],
     records: Callable[[Item], list[SecurityRecord]],

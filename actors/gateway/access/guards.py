@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from logeion.wire.acls import Operation, ResourceType
 from logeion.wire.apis import APIS, Struct
@@ -14,8 +14,6 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, GROUP, TRANSACTIONAL_ID, Permissions
 from ..core.pace import iter_yielding
 from ..core.requests import truncated_error_message
-
-S = TypeVar("S", bound=Struct)
 
 
 class Call(NamedTuple):
@@ -36,7 +34,7 @@ ItemCheck = Callable[[Call, Any], KafkaError | None]
 Refusal = Callable[[Any, KafkaError], Any]
 
 
-def error_result(kind: type[S], error: KafkaError, **fields: Any) -> S:
+def error_result[S: Struct](kind: type[S], error: KafkaError, **fields: Any) -> S:
     """A response or a result with the error's code, and with its text where the class has room for a text."""
     fields["error_code"] = error.code
     if "error_message" in kind.__struct_fields__:
@@ -44,7 +42,7 @@ def error_result(kind: type[S], error: KafkaError, **fields: Any) -> S:
     return kind(**fields)
 
 
-async def partition_error_results(
+async def partition_error_results[S: Struct](
     kind: type[S], error: KafkaError, partitions: Iterable[Any], **fields: Any
 ) -> list[S]:
     """``error_result`` for each partition, which is a ``partition_index`` or has one."""

@@ -98,7 +98,7 @@ async def describe_log_dirs(
             return await call_partition_leader(
                 partitions, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
             )
-        except (errors.KafkaError, LaneError, OSError):
+        except errors.KafkaError, LaneError, OSError:
             return None
 
     figures = await map_concurrently(wanted, describe_replica)

@@ -15,7 +15,7 @@ from ...metadata.image import MetadataImage
 from ...rules.mirrors import check_feature_level, check_nodes_support_options, mirrored_topics, require_mirror
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import ALTER, CLUSTER, DESCRIBE
-from ..core.lane_errors import MIRROR, Reply, check_reply_type, to_kafka_error
+from ..core.lane_errors import MIRROR, check_reply_type, to_kafka_error
 from ..core.requests import (
     AGAIN_S,
     LONGEST_S,
@@ -57,7 +57,7 @@ def _decode_command(command: bytes) -> mirrors.Command:
         raise errors.InvalidRequestError(f"a mirror may take {COMMAND_BYTES_MAX} bytes with its TLS files")
     try:
         return _commands.decode(command)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         # The decoder's own text may quote a secret.
         raise errors.InvalidRequestError(
             "the command about mirrors cannot be read: check the types of its values, and the node's release"
@@ -123,7 +123,7 @@ async def _promote_mirror(cluster: ClusterView, command: mirrors.Promote, deadli
     return prepared.report
 
 
-async def _call_mirror_process(
+async def _call_mirror_process[Reply: m.Message](
     cluster: ClusterView, question: m.DescribeMirror | m.PreparePromotion, expected: type[Reply], deadline: Deadline
 ) -> Reply:
     """The answer of this node's mirror process, which may be starting. Raises ``KafkaError``."""
@@ -131,7 +131,7 @@ async def _call_mirror_process(
         try:
             async with asyncio.timeout(deadline.remaining_s):
                 lane = await cluster.system.dial(socket_path(cluster.data_dir / "run", m.MIRROR))
-        except (OSError, LaneError):
+        except OSError, LaneError:
             await asyncio.sleep(AGAIN_S)
             continue
         try:

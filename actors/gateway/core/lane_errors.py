@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
@@ -19,8 +19,6 @@ from logeion.wire.errors import (
 
 from ...lanes.lane import LaneBusy, LaneError, LaneTimeout, RefusedError
 from ...messages import AnyMessage, Message
-
-Reply = TypeVar("Reply", bound=Message)
 
 
 class Peer(NamedTuple):
@@ -56,7 +54,7 @@ def to_kafka_error(error: Message | LaneError, peer: Peer) -> KafkaError:
     return peer.ended(f"the {peer.name} ended during the request")
 
 
-def check_reply_type(reply: AnyMessage, expected: type[Reply]) -> Reply:
+def check_reply_type[Reply: Message](reply: AnyMessage, expected: type[Reply]) -> Reply:
     """The reply, if it is of the kind that the request is answered with; raises ``UnknownServerError`` otherwise."""
     if not isinstance(reply, expected):
         raise UnknownServerError(f"{type(reply).__name__} was answered, but {expected.__name__} was expected")

@@ -11,10 +11,7 @@ import heapq
 from collections import Counter
 from collections.abc import AsyncIterator, Generator, Iterable, Sequence
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
-Ordered = TypeVar("Ordered", bound=Any)
+from typing import Any, Final
 
 # How long one request may work in one turn of the loop.
 STEP_S = 0.003
@@ -60,7 +57,7 @@ def start_time_slicing() -> Pace:
     return pace
 
 
-class _Paced(AsyncIterator[T]):
+class _Paced[T](AsyncIterator[T]):
     # An asynchronous generator would cost a task whenever a loop ends early.
     __slots__ = ("_items", "_pace")
 
@@ -76,19 +73,19 @@ class _Paced(AsyncIterator[T]):
         raise StopAsyncIteration
 
 
-def iter_yielding(items: Iterable[T]) -> AsyncIterator[T]:
+def iter_yielding[T](items: Iterable[T]) -> AsyncIterator[T]:
     """The items, with a rest whenever the request's step is used up. Several tasks may share the iterator."""
     return _Paced(items)
 
 
-def iter_pieces(items: Sequence[T]) -> AsyncIterator[Sequence[T]]:
+def iter_pieces[T](items: Sequence[T]) -> AsyncIterator[Sequence[T]]:
     """``iter_yielding`` in pieces of ``SMALL`` items, for items that take less time than a look at the clock."""
     if len(items) <= SMALL:
         return _Paced((items,))
     return _Paced(items[at : at + SMALL] for at in range(0, len(items), SMALL))
 
 
-async def run_generator_time_sliced(steps: Generator[object, None, T]) -> T:
+async def run_generator_time_sliced[T](steps: Generator[object, None, T]) -> T:
     """The result of a generator that yields wherever it can rest."""
     pace = _current.get() or start_time_slicing()
     try:
@@ -101,7 +98,7 @@ async def run_generator_time_sliced(steps: Generator[object, None, T]) -> T:
         return result
 
 
-async def count_in_steps(items: Iterable[T]) -> Counter[T]:
+async def count_in_steps[T](items: Iterable[T]) -> Counter[T]:
     """``Counter`` in steps."""
     counts: Counter[T] = Counter()
     async for item in iter_yielding(items):
@@ -109,7 +106,7 @@ async def count_in_steps(items: Iterable[T]) -> Counter[T]:
     return counts
 
 
-async def sort_in_steps(items: Iterable[Ordered]) -> list[Ordered]:
+async def sort_in_steps[Ordered: Any](items: Iterable[Ordered]) -> list[Ordered]:
     """``sorted`` in steps."""
     given = list(items)
     runs = [sorted(given[at : at + SORTED_AT_ONCE]) async for at in iter_yielding(range(0, len(given), SORTED_AT_ONCE))]

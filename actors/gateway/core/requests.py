@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -16,12 +16,6 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.config import Config
 from .lane_errors import CONTROLLER, check_reply_type, to_kafka_error
 from .pace import iter_yielding
-
-Reply = TypeVar("Reply", bound=m.Message)
-Results = TypeVar("Results", m.TopicsChanged, m.PartitionsDecided)
-Change = TypeVar("Change", m.Recorded, m.ConfigsAltered, m.SecurityAltered, m.AclsDeleted)
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 # The limits of a client's timeout: with a shorter one no write to a log could succeed, and a longer one is a mistake.
 SHORTEST_S, LONGEST_S = 1.0, 120.0
@@ -79,7 +73,9 @@ class Deadline:
         return self.remaining_s / 2 / max(items, 1)
 
 
-async def call_controller(cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+async def call_controller[Reply: m.Message](
+    cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline
+) -> Reply:
     """The Controller's answer; raises KafkaError with the reason it gave, or RequestTimedOutError."""
     _check_request_size(len(m.encode(message)))
     try:
@@ -106,7 +102,7 @@ def check_request_item_limit(cluster: ClusterView, count: int, what: str, most: 
         raise errors.PolicyViolationError(f"{count} {what} in one request, {most} are allowed: split it into several")
 
 
-async def call_controller_with_retry(
+async def call_controller_with_retry[Reply: m.Message](
     cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline
 ) -> tuple[Reply, bool]:
     """``call_controller``, repeated if the controller dies before it answers; True: it may have been carried out twice.
@@ -126,7 +122,7 @@ async def call_controller_with_retry(
         await asyncio.sleep(AGAIN_S)
 
 
-async def commit_and_wait_applied(
+async def commit_and_wait_applied[Change: (m.Recorded, m.ConfigsAltered, m.SecurityAltered, m.AclsDeleted)](
     cluster: ClusterView, message: m.Message, expected: type[Change], deadline: Deadline
 ) -> Change:
     """``call_controller_with_retry`` and ``wait_until_applied``. The Controller may get the message twice."""
@@ -135,7 +131,7 @@ async def commit_and_wait_applied(
     return reply
 
 
-async def commit_in_chunks(
+async def commit_in_chunks[Results: (m.TopicsChanged, m.PartitionsDecided)](
     cluster: ClusterView, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
 ) -> tuple[Results, bool]:
     """``call_controller_with_retry`` and ``wait_until_applied``, where the fields ``lists`` hold independent items.
@@ -184,7 +180,9 @@ async def wait_for_local_leaders(cluster: ClusterView, topic_ids: Iterable[str],
     return await cluster.wait_leaders_running(topic_ids, min(deadline.remaining_s, RUNNING_S))
 
 
-async def map_concurrently(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+async def map_concurrently[Item, Result](
+    items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]
+) -> list[Result]:
     """Run ``work`` for every item, at most ``TOGETHER`` at once; the results are in the items' order."""
     results: list[Any] = [None] * len(items)
     rest = iter_yielding(enumerate(items))
@@ -197,7 +195,9 @@ async def map_concurrently(items: Sequence[Item], work: Callable[[Item], Awaitab
     return results
 
 
-async def map_deduplicated(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+async def map_deduplicated[Item, Result](
+    items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]
+) -> list[Result]:
     """``map_concurrently`` for work that only reads. Equal items share one result, which saves memory."""
     keys = [
         msgspec.msgpack.encode(item) if isinstance(item, msgspec.Struct) else item

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 
 log: logging.Logger = logging.getLogger(__name__)
 
-Reply = TypeVar("Reply", bound=m.Message)
 
 # How long a request waits for a Coordinator to start; then it gets a retriable error, and the client asks again.
 START_S = 5.0
@@ -169,7 +168,7 @@ class Groups(CoordinatorTopic):
         """
         try:
             return await self._open_lane(site)
-        except (OSError, LaneError):
+        except OSError, LaneError:
             await asyncio.sleep(REDIAL_S)
             raise
 
@@ -199,7 +198,9 @@ class Groups(CoordinatorTopic):
 
     # Asking
 
-    async def call_coordinator(self, group: str, message: m.Message, expected: type[Reply], timeout_s: float) -> Reply:
+    async def call_coordinator[Reply: m.Message](
+        self, group: str, message: m.Message, expected: type[Reply], timeout_s: float
+    ) -> Reply:
         """The answer of the group's Coordinator, which is started if need be. Raises ``KafkaError``.
 
         If a Coordinator refuses the request because it is about to end, the next one is asked. If a Coordinator dies,
@@ -257,7 +258,7 @@ class Groups(CoordinatorTopic):
         site = self._sites.get(group)
         return None if site is None or site.leaving else site
 
-    async def query_coordinator_or_index(
+    async def query_coordinator_or_index[Reply: m.Message](
         self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline
     ) -> Reply:
         """The answer to a reading request, from the group's Coordinator if one runs, otherwise from the group index."""
@@ -346,7 +347,9 @@ class Groups(CoordinatorTopic):
         state = self._cluster.image.partition(*await self.local_partition_for(group, deadline))
         return -1 if state is None else state.leader_epoch
 
-    async def query_group_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+    async def query_group_index[Reply: m.Message](
+        self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline
+    ) -> Reply:
         """The answer of this partition's group index; waits while the index restarts. Raises ``KafkaError``."""
         while deadline.remaining_s:
             if not await self._cluster.wait_until(lambda: key in self._sites, deadline.remaining_s):

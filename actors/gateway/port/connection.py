@@ -125,7 +125,7 @@ class Exchange(FrameOwner):
         """Finish this request without a response (Produce with acks=0)."""
         self.send_response(None)
 
-    def encode_response_steps(self) -> Generator[None, None, None]:
+    def encode_response_steps(self) -> Generator[None]:
         """Encode the response in steps, so that ``pop_response_frame`` finds a frame. Raises EncodeError."""
         if self._body is not None and not isinstance(self._body, list):
             self._body = yield from encode_response_in_steps(self.header, self._body)
@@ -611,7 +611,7 @@ class Connection(Responder):
         self._encoding = spawn(self.cluster.loop, self._finish_encoding_response(exchange.header, steps))
         return False
 
-    async def _finish_encoding_response(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
+    async def _finish_encoding_response(self, header: RequestHeader, steps: Generator[None]) -> None:
         start_time_slicing()
         try:
             await self.with_cpu_accounting(run_generator_time_sliced(steps))

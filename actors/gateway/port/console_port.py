@@ -39,7 +39,7 @@ class ConsolePort(Component):
             async with asyncio.timeout(GREETING_S):
                 size = int.from_bytes(await connection.read(4))
                 client = msgspec.msgpack.decode(await connection.read(min(size, GREETING_MAX)), type=m.ConsoleClient)
-        except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             connection.close()
         else:
             self._on_client(connection.sock, client)

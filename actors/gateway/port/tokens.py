@@ -144,7 +144,7 @@ def verify_signature_and_claims(token: str, keys: list[Key], settings: SaslSecti
                 issuer=settings.issuer,
                 leeway=settings.clock_skew_ms / 1000,
             )
-        except (jwt.InvalidSignatureError, jwt.InvalidAlgorithmError, jwt.InvalidKeyError):
+        except jwt.InvalidSignatureError, jwt.InvalidAlgorithmError, jwt.InvalidKeyError:
             continue
         except _UNUSABLE as error:
             raise SaslAuthenticationFailedError(_format_jwt_error(error)) from None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from logeion.wire import errors
 from logeion.wire.apis import CLOSE_SHARE_SESSION
@@ -26,8 +25,6 @@ from ..port.node_limits import SHARE_SESSIONS, NodeLimits
 from .links import ANSWER_S, QueueLinks
 from .sessions import NO_SESSION, Sessions, ShareSession
 from .worker import Worker
-
-Reply = TypeVar("Reply", bound=m.Message)
 
 # The pause before a request to a QueueStore is repeated.
 AGAIN_S = 0.02
@@ -127,7 +124,7 @@ class Queues(CoordinatorTopic):
             worker.hurry()
         return m.Done()
 
-    async def call_queue_store(
+    async def call_queue_store[Reply: m.Message](
         self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline
     ) -> Reply:
         """The answer of the group's QueueStore, on any node; waits while it starts or moves. Raises ``KafkaError``."""

@@ -7,14 +7,11 @@ nothing. ``Served`` is what the gateway keeps beside each session.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable
-from typing import Generic, TypeVar
 
 from logeion.wire import errors
 from logeion.wire.apis import CLOSE_SHARE_SESSION, OPEN_SHARE_SESSION
 
 from ...metadata.image import Key
-
-Served = TypeVar("Served")
 
 # A gateway looks at all partitions of a session in one step.
 PARTITIONS_MAX = 4_096
@@ -34,7 +31,7 @@ def validate_group_and_member_ids(group: str, member: str) -> None:
         raise errors.InvalidRequestError(f"a member's id must have 1 to {MEMBER_ID_MAX} characters")
 
 
-class ShareSession(Generic[Served]):
+class ShareSession[Served]:
     """One session. ``epoch`` is that of the next request."""
 
     __slots__ = ("connection", "epoch", "group", "member", "partitions", "served")
@@ -49,7 +46,7 @@ class ShareSession(Generic[Served]):
         self.served: Served = serve(self)
 
 
-class Sessions(Generic[Served]):
+class Sessions[Served]:
     """At most ``most`` sessions. ``serve`` makes the gateway's part of a new session.
 
     ``count`` tells the number of sessions of the whole node.

@@ -82,7 +82,7 @@ def _last_leading_empty_batch(piece: ByteRange) -> tuple[int, int]:
             # A damaged header must not let the consumer skip records.
             verify_crc(data, header, size - HEADER_SIZE)
             return header.base_offset, header.next_offset
-    except (OSError, errors.CorruptMessageError):
+    except OSError, errors.CorruptMessageError:
         pass  # the consumer gets the slice as it is
     return -1, -1
 

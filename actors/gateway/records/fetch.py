@@ -387,7 +387,7 @@ class _Reading:
             for asked in partitions:
                 self._read_partition_into_response(results, name, route, objection, asked)
 
-    def read_partitions_in_steps(self) -> Generator[None, None, None]:
+    def read_partitions_in_steps(self) -> Generator[None]:
         """The same, with a yield before each topic and each partition."""
         call = self.call
         for name, partitions in call.visit.topics:

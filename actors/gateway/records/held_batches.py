@@ -10,12 +10,9 @@ is never sent twice.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Generic, TypeVar
-
-Work = TypeVar("Work")
 
 
-class Held(Generic[Work]):
+class Held[Work]:
     """One batch on its way to the partition; ``idempotent``: the log would recognise a second copy."""
 
     __slots__ = ("acks", "hold_ms", "idempotent", "number", "until_ms", "work")
@@ -30,7 +27,7 @@ class Held(Generic[Work]):
         self.until_ms: int = 0
 
 
-class HeldBatches(Generic[Work]):
+class HeldBatches[Work]:
     """The unanswered batches of one partition, in the order in which they came."""
 
     def __init__(self) -> None:

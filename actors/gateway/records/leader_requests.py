@@ -13,7 +13,7 @@ from ...lanes.lane import LaneError
 from ...messages import CheckTrim, LogTrimmed, Message
 from ...metadata.image import PartitionChanged, Topic
 from ...runtime.cluster.cluster_view import ClusterView
-from ..core.lane_errors import PARTITION, Reply, check_reply_type, to_kafka_error
+from ..core.lane_errors import PARTITION, check_reply_type, to_kafka_error
 from ..core.requests import Deadline
 from .partitions import Partitions
 
@@ -35,7 +35,7 @@ def require_local_leader(cluster: ClusterView, name: str, index: int) -> tuple[T
     return topic, topic.partitions[index]
 
 
-async def call_partition_leader(
+async def call_partition_leader[Reply: Message](
     partitions: Partitions,
     topic_id: str,
     partition: int,
@@ -52,7 +52,7 @@ async def call_partition_leader(
     return check_reply_type(reply, expected)
 
 
-async def call_leader_await_watermark(
+async def call_leader_await_watermark[Reply: Message](
     partitions: Partitions,
     topic_id: str,
     partition: int,

@@ -77,7 +77,7 @@ def _end_offset_if_only_padding(piece: ByteRange) -> int | None:
             return None
         # A damaged header must not let the consumer skip records.
         verify_crc(data, headers[-1], piece.size - HEADER_SIZE)
-    except (OSError, errors.CorruptMessageError):
+    except OSError, errors.CorruptMessageError:
         return None
     return headers[-1].next_offset
 

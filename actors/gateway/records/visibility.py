@@ -59,7 +59,7 @@ class Watermark(Enum):
     SHOWN = "yes"
 
 
-# The members that nearly each fetch uses. Python 3.11 is slow to find a member in its class.
+# The members that nearly each fetch uses. A name of the module is quicker than a member of the class.
 BEHIND: Final = Freshness.BEHIND
 STALE: Final = Freshness.STALE
 CHECKED: Final = Freshness.CHECKED

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from logeion.wire import errors
 
@@ -27,7 +27,6 @@ from ..core.requests import Deadline
 if TYPE_CHECKING:
     from ...runtime.cluster.cluster_view import ClusterView
 
-Reply = TypeVar("Reply", bound=m.Message)
 Refusals = dict[m.NamedPartition, errors.KafkaError]
 
 # How long a request may take, and the pause before it is repeated.
@@ -72,7 +71,9 @@ class Transactions(CoordinatorTopic):
             raise errors.InvalidRequestError(f"a transactional id must have 1 to {ID_BYTES} bytes")
         self.check_transactions_enabled()
 
-    async def call_coordinator(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
+    async def call_coordinator[Reply: m.Message](
+        self, transactional_id: str, message: m.Message, expected: type[Reply]
+    ) -> Reply:
         """The answer of this id's coordinator, which must be on this node. Raises ``KafkaError``."""
         self.check_transactional_id(transactional_id)
         topic = self._cluster.image.topic(TRANSACTIONS_TOPIC) or await self.get_or_create_topic(Deadline(ANSWER_S))
@@ -80,7 +81,9 @@ class Transactions(CoordinatorTopic):
             partition_for_group(transactional_id, len(topic.partitions)), message, expected
         )
 
-    async def call_partition_coordinator(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
+    async def call_partition_coordinator[Reply: m.Message](
+        self, partition: int, message: m.Message, expected: type[Reply]
+    ) -> Reply:
         """The answer of this partition's coordinator, which must be on this node. Raises ``KafkaError``."""
         deadline = Deadline(ANSWER_S)
         while True:

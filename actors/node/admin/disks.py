@@ -49,7 +49,7 @@ async def _describe_log_dir(
         async with asyncio.timeout(NODE_S):
             asked = cluster.call(DESCRIBE_LOG_DIRS, apis.DescribeLogDirsRequest(topics=named), node=node)
             answer = cast(apis.DescribeLogDirsResponse, await asked)
-    except (ClientError, TimeoutError):
+    except ClientError, TimeoutError:
         return None
     if answer.error_code:
         raise for_code(answer.error_code)("the disks need the DESCRIBE permission on the cluster")

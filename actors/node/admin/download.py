@@ -59,7 +59,7 @@ async def download_records(kafka: Kafka, call: Call) -> object:
     return Reply(pieces, "application/x-ndjson")
 
 
-async def _stream_chunks(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes, None]:
+async def _stream_chunks(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes]:
     with kafka.open_client_as_caller(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
         source, left = _read_json_lines(cluster, query, decodes=kafka.schemas.on), query.limit
         decodes_text = True

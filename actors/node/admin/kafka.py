@@ -10,7 +10,7 @@ import contextlib
 import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta
@@ -29,8 +29,7 @@ from ..monitor.service import Monitor
 from ..monitor.user_rights import UserRights
 from .connections import UserCluster
 
-T = TypeVar("T")
-Work = Callable[[Cluster], Awaitable[T]]
+type Work[T] = Callable[[Cluster], Awaitable[T]]
 Name = Annotated[str, Meta(min_length=1, max_length=1_000)]
 Value = Annotated[str, Meta(max_length=4_096)]
 Partition = Annotated[int, Meta(ge=0, lt=2**31)]
@@ -99,7 +98,7 @@ class Kafka:
             under_way -= Counter([who])
             asyncio.run_coroutine_threadsafe(cluster.close(), self._loop)
 
-    async def run(self, cluster: Cluster, work: Work[T]) -> T:
+    async def run[T](self, cluster: Cluster, work: Work[T]) -> T:
         """The result of this work in the client's thread. Raises ``HttpError``."""
 
         async def run_with_timeout() -> T:
@@ -117,12 +116,12 @@ class Kafka:
         except errors.LogeionError as error:
             raise _to_http_error(error) from error
 
-    async def run_query(self, call: Call, work: Work[T]) -> T:
+    async def run_query[T](self, call: Call, work: Work[T]) -> T:
         """The result of work that changes nothing. Raises ``HttpError``."""
         with self.open_client_as_caller(call) as cluster:
             return await self.run(cluster, work)
 
-    async def run_audited_change(
+    async def run_audited_change[T](
         self, call: Call, work: Work[T], kind: str, text: str, /, *, in_parts: bool = False, **fields: str
     ) -> T:
         """The result of a change, which becomes an event: "USER has ``text``". Raises ``HttpError``.

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from logeion.log.checks import held
 from logeion.log.disk.files import Files
@@ -26,7 +26,6 @@ from . import directories
 
 log: logging.Logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 # How many directories the thread renames before the machine hears of them.
 TOGETHER = 200
@@ -158,7 +157,7 @@ class Sweeper(Component):
         elif result is not None:
             self._aside.append(result)
 
-    async def _run_in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _run_in_thread[T](self, work: Callable[..., T], *arguments: Any) -> T:
         system = self._system
         return await system.loop.run_in_executor(self._thread, partial(work, *arguments, files=system.files))
 

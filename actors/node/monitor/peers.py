@@ -6,7 +6,6 @@ import asyncio
 import logging
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from logeion.wire.errors import ConfigError
 
@@ -20,7 +19,6 @@ from ...runtime.system import System
 
 log: logging.Logger = logging.getLogger(__name__)
 
-Answer = TypeVar("Answer", bound=Message)
 
 # Longer than the wait for any answer, and than the usual time between two scrapes.
 IDLE_S = 20.0
@@ -44,7 +42,9 @@ class Peers:
         image = self.image()
         return [node for node in image.brokers if node != self.node and node not in image.fenced]
 
-    async def request(self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float) -> Answer:
+    async def request[Answer: Message](
+        self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float
+    ) -> Answer:
         """The answer of the actor whose socket is called ``target``. Raises ``LaneError``."""
         try:
             async with asyncio.timeout(timeout_s):
@@ -56,7 +56,7 @@ class Peers:
             raise LaneError(f"node {node} answered {type(reply).__name__}")
         return reply
 
-    async def try_request(
+    async def try_request[Answer: Message](
         self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float
     ) -> Answer | None:
         """As ``request``, with None for an error."""

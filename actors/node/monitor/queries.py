@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
@@ -12,8 +12,6 @@ from logeion.admin_api.selection import DEPTH_MAX, Selection
 from logeion.console.routes import HttpError
 
 from ...metadata.image import MetadataImage, Topic
-
-Row = TypeVar("Row")
 
 LAST = 10**18 - 1
 # The rows in the field ``largest`` of a list.
@@ -49,7 +47,7 @@ class Listing(Query, frozen=True):
         """Only whole words count, so that the filter "work" finds the workers and not all that is working."""
         return self.states and any(_words(self.match) in _words(state) for state in states if state)
 
-    def sort_rows(self, rows: Sequence[Row]) -> Sequence[Row]:
+    def sort_rows[Row](self, rows: Sequence[Row]) -> Sequence[Row]:
         """All rows in the asked order. Those with unknown values come last. Raises ``HttpError``."""
         fields, descending = self.sort.removeprefix("-"), self.sort.startswith("-")
         if fields in ("", "rank"):
@@ -69,7 +67,7 @@ class Listing(Query, frozen=True):
             raise HttpError(400, "bad query: this list takes no `sort`")
         return self
 
-    def page_of(self, rows: Sequence[Row]) -> Sequence[Row]:
+    def page_of[Row](self, rows: Sequence[Row]) -> Sequence[Row]:
         """The asked part of these rows, which are in the asked order."""
         return rows[self.skip : self.skip + self.limit]
 

@@ -97,7 +97,7 @@ class SchemasApi:
                 return await peers.request(
                     peers.node, m.REGISTRY, _with_caller_identity(call, question), m.PartEncoded, ASK_S
                 )
-        except (LaneError, TimeoutError):
+        except LaneError, TimeoutError:
             return m.PartEncoded(status=503, problem="the schema registry does not answer, so nothing was published")
 
     async def find_values_without_field(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from logeion.log.checks.scrub import Scrub
 from logeion.log.checks.survey import Survey
@@ -15,8 +15,6 @@ from logeion.log.disk.store import Store
 from ...metadata.image import Key
 from ...runtime.system import System
 from ..machine.state import NodeState
-
-T = TypeVar("T")
 
 
 class Copy(NamedTuple):
@@ -50,7 +48,7 @@ class Copies:
         peers = sorted(set(state.replicas) - {node_state.node}, key=lambda node: (node not in state.isr, node))
         return Copy(key, local.directory, store, config, peers)
 
-    async def run_in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run_in_thread[T](self, work: Callable[..., T], *arguments: object) -> T:
         """The result of a call that blocks."""
         self._threads = self._threads or self.system.create_executor(3, "scrub")
         return await self.system.loop.run_in_executor(self._threads, work, *arguments)

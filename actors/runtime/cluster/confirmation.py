@@ -146,7 +146,7 @@ class Confirmation:
             self._confirmed_at, self._unanswered_since = began, None
             prompt = cluster.loop.time() <= began + PROMPT_S
             return True
-        except (LaneError, KafkaError):
+        except LaneError, KafkaError:
             return False
         finally:
             self._asking, self._was_prompt = None, prompt

@@ -88,7 +88,7 @@ class Orders:
         """The order that has come, if any."""
         try:
             return self._decoder.decode(self._sock.recv(DATAGRAM_MAX))
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
     def close(self) -> None:

@@ -12,14 +12,11 @@ import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from logeion import host
 from logeion.log.disk.files import Data, Files
 
 from . import reserve
-
-T = TypeVar("T")
 
 LARGE_BYTES = 8 * 1024 * 1024
 # The maximum number of files that are freed at a time. The caller itself waits for any further file.
@@ -64,7 +61,9 @@ class LargeFiles(Files):
     data_dir: str | None = None
     write_directly: Callable[[int, Data, int], int] | None = os.pwrite
 
-    def _retry_with_reserve(self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()) -> T:
+    def _retry_with_reserve[T](
+        self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()
+    ) -> T:
         return reserve.retry_on_full_disk(self.data_dir, partial(operation, *arguments), sum(map(len, buffers)))
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:

@@ -16,15 +16,12 @@ import os
 import shutil
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import TypeVar
 
 from logeion import host
 from logeion.log.disk import journal
 from logeion.log.disk.files import Files
 
 from ...settings.config import Config
-
-T = TypeVar("T")
 
 NAME = "reserve.space"
 # The file's full size: a base, and a part for each entry of the data directory.
@@ -115,7 +112,7 @@ def release_space(data_dir: str, needed: int = 0) -> bool:
     return False
 
 
-def retry_on_full_disk(data_dir: str | None, operation: Callable[[], T], needed: int = 0) -> T:
+def retry_on_full_disk[T](data_dir: str | None, operation: Callable[[], T], needed: int = 0) -> T:
     """The result of an operation that can be repeated. Each time that it finds no space, it gets a further piece."""
     for _ in range(DRAWS):
         try:

@@ -179,7 +179,10 @@ class ActorLoop(asyncio.AbstractEventLoop):
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 
-    def create_task(self, coroutine: Any, *, name: Any = None, context: Any = None) -> asyncio.Task[Any]:
+    def create_task(
+        self, coroutine: Any, *, name: Any = None, context: Any = None, eager_start: bool | None = None
+    ) -> asyncio.Task[Any]:
+        assert not eager_start, "an eager task would begin without its actor's loop as the running one"
         made: Coroutine[Any, Any, Any] = coroutine
         task = asyncio.Task(made, loop=self, name=name, context=context)
         # A pending task is thrown away with its actor, which is no reason for a warning.

@@ -1,7 +1,7 @@
 """Runs a callback as one actor of a worker. Each message and each timer of that actor passes here.
 
-Only the actor's tasks and futures see its loop as asyncio's running loop. On Python 3.11 that costs three system calls.
-So code that is no coroutine must name its loop.
+Only the actor's tasks and futures see its loop as asyncio's running loop. So code that is no coroutine must name
+its loop.
 """
 
 from __future__ import annotations

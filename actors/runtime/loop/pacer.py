@@ -15,7 +15,7 @@ from concurrent.futures import Executor
 from functools import cache, partial
 from typing import Any
 
-from logeion.log.steps import Aside, Claim, Steps, T, Wait, run_in_thread
+from logeion.log.steps import Aside, Claim, Steps, Wait, run_in_thread
 
 from ...lanes.lane import run_as_actor
 from .disk_queue import DiskQueue
@@ -162,7 +162,7 @@ class Line:
         while len(self._jobs) > BEHIND_MAX and not self.closed:
             self._run_next_step()
 
-    async def run_job(self, job: Steps[T]) -> T:
+    async def run_job[T](self, job: Steps[T]) -> T:
         """The result of this job, or its exception."""
         result: asyncio.Future[T] = self.loop.create_future()
 

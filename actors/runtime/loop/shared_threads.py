@@ -7,9 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class SharedThreads(Executor):
@@ -23,7 +21,7 @@ class SharedThreads(Executor):
         self._running = 0
         self._on_idle: Callable[[], object] | None = None
 
-    def submit(self, work: Callable[..., T], /, *arguments: Any, **named: Any) -> Future[T]:
+    def submit[T](self, work: Callable[..., T], /, *arguments: Any, **named: Any) -> Future[T]:
         """Run this call in a thread."""
         future: Future[T] = Future()
         with self._changed:

@@ -63,7 +63,7 @@ def _run_callback(loop: Any, callback: Callable[..., object], arguments: Any, co
             context.run(callback, *arguments)
         else:
             context.run(callback)
-    except (SystemExit, KeyboardInterrupt):
+    except SystemExit, KeyboardInterrupt:
         raise
     except BaseException as error:
         loop.call_exception_handler({"message": f"Exception in callback {callback!r}", "exception": error})

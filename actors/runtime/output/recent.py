@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import zlib
 from collections import deque
-from typing import Generic, TypeVar
 
 import msgspec
-
-T = TypeVar("T")
 
 PACKED_TOGETHER = 25
 
 
-class Recent(Generic[T]):
+class Recent[T]:
     """Keeps the last ``most`` items, each with its time. ``decoder`` reads a list of such pairs.
 
     Older items are compressed. As objects they would make a process grow for hours, by ten times as much.

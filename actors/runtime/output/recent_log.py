@@ -39,7 +39,7 @@ class RecentLog(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             text = redact_bytes(self.format(record))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return  # a faulty log call must not end its actor
         if len(text) > TEXT_MAX:
             text = f"{text[: TEXT_MAX // 2]} … {text[-TEXT_MAX // 2 :]}"

@@ -116,7 +116,7 @@ class NodeEnd(Listener):
         while self._lane is not None and self._out:
             try:
                 del self._out[: self._lane.send(self._out)]
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 if len(self._out) > UNREAD_MAX:
                     self._close_lane("the node agent does not read")
                 return
@@ -144,7 +144,7 @@ class NodeEnd(Listener):
         while self._lane is not None:
             try:
                 data = self._lane.recv(65536)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 break
             except ConnectionResetError:
                 data = b""  # Node has ended before it read our last messages
@@ -216,7 +216,7 @@ class Life(Listener):
                     connection.send(data)
                 else:
                     self._disconnect(connection)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 pass
             except OSError:
                 self._disconnect(connection)

@@ -12,7 +12,6 @@ from logeion.admin_api.steering import DESTROYING, Order, Verb
 from logeion.cli.kit.common import (
     FAILED,
     OK,
-    F,
     confirm_or_abort,
     connection_options,
     format_count,
@@ -42,7 +41,7 @@ def chaos() -> None:
     """
 
 
-def _fault_options(command: F) -> F:
+def _fault_options[F: Callable[..., Any]](command: F) -> F:
     targets = click.argument("targets", metavar="TARGET...", nargs=-1, required=True)
     return targets(yes_option(output_option(connection_options(command))))
 

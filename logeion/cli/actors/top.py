@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -14,8 +14,6 @@ from logeion.cli.kit.hints import given_connection_flags
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import stdout_is_terminal
 from logeion.cli.kit.units import Duration
-
-T = TypeVar("T")
 
 # The rows of one request, and how many groups and actors a node is asked for.
 PAGE, MOST = 1000, 100
@@ -51,7 +49,7 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
                 raise
             return None  # the node is of an older release
 
-    def fetch_if_allowed(path: str, shape: type[T]) -> T | None:
+    def fetch_if_allowed[T](path: str, shape: type[T]) -> T | None:
         try:
             return cluster.get_json(path, shape, limit=MOST)
         except CliError as error:

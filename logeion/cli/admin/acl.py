@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 import click
@@ -10,7 +10,6 @@ import click
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
-    F,
     confirm_or_abort,
     connection_options,
     format_count,
@@ -51,7 +50,7 @@ def acl() -> None:
     """Allow and deny operations on topics, groups and the cluster."""
 
 
-def _acl_options(command: F) -> F:
+def _acl_options[F: Callable[..., Any]](command: F) -> F:
     """The options that describe ACLs; ``_resources_from_options`` reads those that name resources."""
     for option in (
         connection_options,
@@ -179,7 +178,7 @@ def _find_matching_acls(
     return run_with_admin_client(options["bootstrap"], options["timeout_s"], fetch_acls)
 
 
-def _acl_filter_options(command: F) -> F:
+def _acl_filter_options[F: Callable[..., Any]](command: F) -> F:
     for option in (
         _acl_options,
         click.option("--only", type=click.Choice(["allow", "deny"]), help="Only the ACLs that allow, or that deny."),

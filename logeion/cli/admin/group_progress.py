@@ -7,7 +7,7 @@ import socket
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import click
@@ -30,8 +30,6 @@ from logeion.progress.verdict import (
     sum_progress,
 )
 from logeion.wire.receipts import is_receipt_group
-
-T = TypeVar("T")
 
 # A firewall may drop the connection to the admin port, and the command works without it.
 CONNECT_S, ANSWER_S = 2.0, 6.0
@@ -82,7 +80,7 @@ class NodeHistory:
             nodes = discover_admin_nodes(bootstrap, min(timeout_s, ANSWER_S), patience_s=OTHERS_S)
             self._node = _find_reachable_node(nodes, connect_s)
 
-    def _get_json(self, path: str, shape: type[T], **query: object) -> T | None:
+    def _get_json[T](self, path: str, shape: type[T], **query: object) -> T | None:
         if self._node is not None:
             with suppress(CliError, msgspec.DecodeError):
                 answer = self._node.request(f"{path}?{urlencode(query, errors='replace')}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.cli.kit.common import format_count
 from logeion.cli.kit.hints import format_cli_command
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 
 # How many requests about groups are sent at a time.
 AT_ONCE = 50
-
-T = TypeVar("T")
 
 
 class Row(NamedTuple):
@@ -137,7 +135,7 @@ async def fetch_lag_rows(infos: Sequence[GroupInfo], cluster: Cluster) -> list[l
     ]
 
 
-async def gather_in_batches(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
+async def gather_in_batches[T](ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
     """The answers in the order of ``names``, with AT_ONCE requests at a time."""
     found: list[T] = []
     for start in range(0, len(names), AT_ONCE):

@@ -107,7 +107,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
         async def fetch_queue_row(name: str) -> dict[str, object]:
             try:
                 workers, backlog = len((await admin.queue(name)).members), await admin.queue_backlog(name)
-            except (GroupIdNotFoundError, GroupAuthorizationFailedError):  # just deleted, or only to be listed
+            except GroupIdNotFoundError, GroupAuthorizationFailedError:  # just deleted, or only to be listed
                 workers, backlog = None, {}
             return {"queue": name, "state": states[name], "workers": workers, **_sum_backlogs(backlog.values())}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -9,7 +10,6 @@ import click
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
-    F,
     connection_options,
     output_option,
     parse_setting_lists,
@@ -32,7 +32,7 @@ def quota() -> None:
     """Limit the bytes, request time and connections of clients."""
 
 
-def _entity_options(command: F) -> F:
+def _entity_options[F: Callable[..., Any]](command: F) -> F:
     command = connection_options(command)
     text = "The default: for each user, client id or address without a quota of its own."
     command = click.option("--default", multiple=True, type=click.Choice(list(_TYPES)), help=text)(command)

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from logeion.cli.kit.common import F, parse_setting_lists, print_json, print_table, print_target_cluster
+from logeion.cli.kit.common import parse_setting_lists, print_json, print_table, print_target_cluster
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import ConfigValue
     from logeion.client.net.cluster import Cluster
 
 
-def settings_options(command: F) -> F:
+def settings_options[F: Callable[..., Any]](command: F) -> F:
     """--set and --unset; see ``parse_setting_changes``."""
     command = click.option(
         "--unset", multiple=True, metavar="KEY", help="Reset a setting to its default; may be repeated."

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 import click
 
-from logeion.cli.kit.common import F, parse_timestamp_ms, print_target_cluster
+from logeion.cli.kit.common import parse_timestamp_ms, print_target_cluster
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
 
 _OPTIONS = (
@@ -19,14 +22,14 @@ _OPTIONS = (
 )  # fmt: skip
 
 
-def reset_target_options(command: F) -> F:
+def reset_target_options[F: Callable[..., Any]](command: F) -> F:
     """-t/--topic, --to-earliest, --to-latest, --to-offset and --to-time."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def yes_or_preview_option(command: F) -> F:
+def yes_or_preview_option[F: Callable[..., Any]](command: F) -> F:
     """-y/--yes, for commands that first show what they would do."""
     text = "Do not ask for confirmation. Without --yes, a script changes nothing."
     return click.option("-y", "--yes", is_flag=True, help=text)(command)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from logeion.cli.kit.common import (
     CliError,
-    F,
     confirm_or_abort,
     connection_options,
     format_count,
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 OLDER_THAN_S = 900.0
 
 
-def older_than_option(command: F) -> F:
+def older_than_option[F: Callable[..., Any]](command: F) -> F:
     """--older-than, for commands that look for hanging transactions."""
     return click.option(
         "--older-than", "older_than_s", type=click.FloatRange(min=0), default=OLDER_THAN_S, show_default=True,

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
-    F,
     confirm_or_abort,
     connection_options,
     delete_each_and_report,
@@ -36,7 +36,7 @@ def user() -> None:
     """Create, list and delete users, and change their passwords."""
 
 
-def _password_options(command: F) -> F:
+def _password_options[F: Callable[..., Any]](command: F) -> F:
     for option in (
         connection_options,
         click.option(

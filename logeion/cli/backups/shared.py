@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Mapping
 
-from logeion.cli.kit.common import NOT_AUTHORISED, CliError, T
+from logeion.cli.kit.common import NOT_AUTHORISED, CliError
 from logeion.client.admin.access import User, result_or_raise
 from logeion.client.admin.admin import (
     BROKER_RESOURCE,
@@ -58,7 +58,7 @@ async def list_non_internal_topics(cluster: Cluster) -> list[TopicInfo]:
     return [topic for topic in topics if not topic.internal]
 
 
-async def _list_if_supported(listing: Awaitable[list[T]]) -> list[T]:
+async def _list_if_supported[T](listing: Awaitable[list[T]]) -> list[T]:
     with contextlib.suppress(SecurityDisabledError, UnsupportedVersionError):
         return await listing
     return []

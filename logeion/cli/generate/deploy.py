@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import secrets
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -16,7 +17,6 @@ from logeion.cli.generate.adding import add_host
 from logeion.cli.generate.job_unit import OrJob
 from logeion.cli.generate.layout import ADMIN_PORT, KAFKA_PORT, SECURED_PORT, render_template
 from logeion.cli.generate.secured import CERTS, issue_node_certificates, render_secured_files
-from logeion.cli.kit.common import F
 from logeion.cli.kit.terminal import print_out
 
 SECRET, CONTAINER_SECRET = "/etc/logeion/cluster.secret", "/run/logeion/cluster.secret"
@@ -40,7 +40,7 @@ _add_option = click.option("--add", is_flag=True, is_eager=True, help="Add one h
 _OPTIONS = (layout.secure_option, _add_option, layout.out_option, layout.registry_port_option)
 
 
-def _deploy_options(command: F) -> F:
+def _deploy_options[F: Callable[..., Any]](command: F) -> F:
     for option in reversed(_OPTIONS):
         command = option(command)
     return command

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from importlib.resources import files
 from pathlib import Path
 from string import Template
+from typing import Any
 
 import click
 
 from logeion.actors.settings.addresses import format_address
 from logeion.addresses import parse_ip
-from logeion.cli.kit.common import CliError, F, translate_file_errors
+from logeion.cli.kit.common import CliError, translate_file_errors
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_out
 
@@ -25,19 +26,19 @@ HOST_NETWORK = "network_mode: host"
 _EXISTS = "edit the files there, add a host with --add, or name another folder with --out"
 
 
-def secure_option(command: F) -> F:
+def secure_option[F: Callable[..., Any]](command: F) -> F:
     """Adds ``--secure`` and ``--insecure``. With neither, the value is None."""
     what = "With or without TLS, passwords and ACLs.  [default: secure, unless all ports stay on loopback]"
     return click.option("--secure/--insecure", default=None, help=what)(command)
 
 
-def out_option(command: F) -> F:
+def out_option[F: Callable[..., Any]](command: F) -> F:
     """Adds ``--out``."""
     path = UserPath(file_okay=False, path_type=Path)
     return click.option("--out", default="deploy", show_default=True, type=path, help="The cluster's folder.")(command)
 
 
-def registry_port_option(command: F) -> F:
+def registry_port_option[F: Callable[..., Any]](command: F) -> F:
     """Adds ``--registry-port``."""
     what = "Run the schema registry at this port, such as 8081."
     return click.option("--registry-port", type=click.IntRange(1024, 65_000), help=what)(command)

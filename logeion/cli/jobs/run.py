@@ -16,7 +16,7 @@ import click
 from logeion.builds import kept
 from logeion.cli.jobs.directory import environment_for_directory, logical_working_directory, path_via_symlinks
 from logeion.cli.jobs.instrumented import instance_environment
-from logeion.cli.kit.common import CliError, F, check_platform_supported, connection_options, create_cluster_client
+from logeion.cli.kit.common import CliError, check_platform_supported, connection_options, create_cluster_client
 from logeion.cli.kit.paths import UserPath, expand_user_path
 from logeion.cli.kit.units import Duration, Size
 from logeion.console.jobs import INSTANCES_MAX, NAME
@@ -33,7 +33,7 @@ def validate_name(context: click.Context, parameter: click.Parameter, name: str 
     return name
 
 
-def run_options(command: F) -> F:
+def run_options[F: Callable[..., Any]](command: F) -> F:
     """The options of ``logeion run``, which ``generate systemd run`` takes too."""
     instances = click.IntRange(1, INSTANCES_MAX)
     options: list[Callable[[F], F]] = [

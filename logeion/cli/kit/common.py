@@ -8,7 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -39,9 +39,6 @@ UNHEALTHY = 10
 INTERRUPTED = 130
 # In the context's ``meta``: the command has said what it is about to change.
 NAMED = "logeion.named"
-
-F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
 
 
 class CliError(click.ClickException):
@@ -120,7 +117,7 @@ def _resolve_bootstrap_option(context: click.Context, option: click.Parameter, t
     return ",".join(text.replace(",", " ").split())
 
 
-def profile_option(command: F) -> F:
+def profile_option[F: Callable[..., Any]](command: F) -> F:
     """--profile; see ``profiles.current_profile``."""
     return click.option(
         "--profile", "--command-config", metavar="NAME|FILE", is_eager=True, expose_value=False,
@@ -129,7 +126,7 @@ def profile_option(command: F) -> F:
     )(command)  # fmt: skip
 
 
-def connection_options(command: F) -> F:
+def connection_options[F: Callable[..., Any]](command: F) -> F:
     """-b/--bootstrap, --timeout and --profile, for commands that talk to brokers."""
     command = profile_option(command)
     command = click.option(
@@ -142,7 +139,7 @@ def connection_options(command: F) -> F:
     )(command)  # fmt: skip
 
 
-def output_option(command: F) -> F:
+def output_option[F: Callable[..., Any]](command: F) -> F:
     """-o/--output table|json."""
     return click.option(
         "-o",
@@ -154,7 +151,7 @@ def output_option(command: F) -> F:
     )(command)
 
 
-def yes_option(command: F) -> F:
+def yes_option[F: Callable[..., Any]](command: F) -> F:
     """-y/--yes, for commands that ask before they delete data."""
     return click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")(command)
 
@@ -223,7 +220,7 @@ def create_cluster_client(bootstrap: str, timeout_s: float, profile: profiles.Pr
     )
 
 
-def run_with_cluster_client(
+def run_with_cluster_client[T](
     bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]], *, connect: bool = True
 ) -> T:
     """Runs ``work`` with a Cluster, connected unless told otherwise. Turns the client's errors into CliErrors."""
@@ -251,7 +248,7 @@ def run_with_cluster_client(
     return results[0]
 
 
-def run_with_admin_client(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+def run_with_admin_client[T](bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
     """``run_with_cluster_client`` with an admin client."""
     from logeion.client.admin.admin import Admin
 

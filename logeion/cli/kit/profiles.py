@@ -95,7 +95,7 @@ def active_profile_name() -> str:
     """The name that ``profile use`` has chosen. It is empty for a user who has no folder of profiles."""
     try:
         return active_profile_file().read_text(errors="replace").strip()
-    except (OSError, click.UsageError):
+    except OSError, click.UsageError:
         return ""
 
 

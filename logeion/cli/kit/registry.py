@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
 
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import NAMED, NOT_FOUND, USAGE, CliError, F, run_with_cluster_client
+from logeion.cli.kit.common import NAMED, NOT_FOUND, USAGE, CliError, run_with_cluster_client
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err
 
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
     from logeion.client.registry.api import Registry, Stored
 
-T = TypeVar("T")
 _URL = "logeion.registry"
 
 
@@ -28,7 +27,7 @@ def _on_registry_option(context: click.Context, option: click.Parameter, url: st
     context.meta[_URL] = url, typed
 
 
-def registry_url_option(command: F) -> F:
+def registry_url_option[F: Callable[..., Any]](command: F) -> F:
     """--registry. As with -b, the order is: the option, a named profile, the environment, the profile in use."""
     return click.option(
         "--registry", metavar="URL", envvar="LOGEION_REGISTRY", show_envvar=True, expose_value=False,
@@ -76,7 +75,7 @@ def make_registry_client(cluster: Cluster) -> Registry:
         raise click.UsageError(str(error)) from None
 
 
-def run_with_registry(bootstrap: str, timeout_s: float, work: Callable[[Registry], Coroutine[Any, Any, T]]) -> T:
+def run_with_registry[T](bootstrap: str, timeout_s: float, work: Callable[[Registry], Coroutine[Any, Any, T]]) -> T:
     """``run_with_cluster_client`` with a registry. If its URL is given, no broker is needed."""
     from logeion.client.registry.access import NoRegistryError
     from logeion.schemas.errors import SchemaError

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -12,8 +11,6 @@ from logeion.admin_api.steering import Fault, Order
 from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
 from logeion.cli.kit.common import NOT_FOUND, CliError, confirm_or_abort, print_json, print_target_cluster
 from logeion.cli.kit.terminal import escape_to_single_line, print_out
-
-T = TypeVar("T")
 
 # How long a node may take to show that it runs, before the next node is tried.
 PROBE_S = 1.0
@@ -30,12 +27,12 @@ class AnyNode:
         self._timeout_s = timeout_s
         self._nodes: list[AdminNode] = []
 
-    def get_json(self, path: str, shape: type[T], **query: object) -> T:
+    def get_json[T](self, path: str, shape: type[T], **query: object) -> T:
         """The answer to a question."""
         asked = f"{path}?{urlencode(query, errors='replace')}"
         return _decode_response(self._find_live_node().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
 
-    def get_from_upgraded_node(self, path: str, shape: type[T], **query: object) -> T:
+    def get_from_upgraded_node[T](self, path: str, shape: type[T], **query: object) -> T:
         """``get_json`` for a route that older releases lack. After the status 404 the next node is asked."""
         self._find_live_node()
         for _ in self._nodes[:]:
@@ -71,7 +68,7 @@ class AnyNode:
         return False
 
 
-def _decode_response(answer: bytes, shape: type[T]) -> T:
+def _decode_response[T](answer: bytes, shape: type[T]) -> T:
     try:
         return msgspec.json.decode(answer, type=shape)
     except msgspec.DecodeError as error:

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from logeion.cli.kit.common import F, connection_options, output_option, print_json, run_with_cluster_client, yes_option
+from logeion.cli.kit.common import connection_options, output_option, print_json, run_with_cluster_client, yes_option
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.kit.units import Duration, parse_byte_rate
@@ -18,7 +18,7 @@ NODE = click.IntRange(0, 2**31 - 1)
 WEEK_S = 7 * 86_400
 
 
-def _combine_options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+def _combine_options[F: Callable[..., Any]](*options: Callable[[Any], Any]) -> Callable[[F], F]:
     def apply_options(command: F) -> F:
         for option in reversed(options):
             command = option(command)
@@ -27,14 +27,14 @@ def _combine_options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
     return apply_options
 
 
-def _nodes_argument(*, required: bool) -> Callable[[F], F]:
+def _nodes_argument[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
     return click.argument(
         "nodes", nargs=-1, type=NODE, required=required, metavar="NODE…" if required else "[NODE]…",
         callback=lambda context, argument, nodes: list(dict.fromkeys(nodes)),
     )  # fmt: skip
 
 
-def _job_options(wait: str, step: str) -> Callable[[F], F]:
+def _job_options[F: Callable[..., Any]](wait: str, step: str) -> Callable[[F], F]:
     return _combine_options(
         click.option(
             "--wait", "wait_s", type=Duration(most_s=WEEK_S), default=wait, show_default=True,
@@ -45,7 +45,7 @@ def _job_options(wait: str, step: str) -> Callable[[F], F]:
     )  # fmt: skip
 
 
-def _shell_command_option(verb: str) -> Callable[[F], F]:
+def _shell_command_option[F: Callable[..., Any]](verb: str) -> Callable[[F], F]:
     text = f"A shell command that {verb} one node. {{node}} and {{host}} are filled in."
     return click.option("--run", "command", metavar="COMMAND", help=text)
 

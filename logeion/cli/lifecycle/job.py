@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logeion.cli.kit.common import confirm_or_abort, print_json, run_with_cluster_client
 from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
-
-T = TypeVar("T")
 
 
 class Pace(NamedTuple):
@@ -32,7 +30,7 @@ class Job(NamedTuple):
     yes: bool
     dry_run: bool
 
-    def run_with_cluster(self, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
+    def run_with_cluster[T](self, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
         """Runs ``work`` with a connected Cluster."""
         return run_with_cluster_client(self.bootstrap, self.timeout_s, work)
 

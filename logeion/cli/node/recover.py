@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from logeion.cli.kit.common import (
     CliError,
-    F,
     check_platform_supported,
     confirm_or_abort,
     connection_options,
@@ -50,7 +49,7 @@ def recover() -> None:
     """
 
 
-def _node_options(command: F) -> F:
+def _node_options[F: Callable[..., Any]](command: F) -> F:
     folder = UserPath(file_okay=False, path_type=Path)
     command = click.option("--data", type=folder, help="The data directory, instead of node.data_dir.")(command)
     return click.option("--config", "config_file", required=True, type=_FILE, help="The node's settings.")(command)

@@ -407,6 +407,6 @@ def is_stdout_pipe_closed() -> bool:
     try:
         watched = select.poll()
         watched.register(sys.stdout.fileno(), 0)
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False  # this system has no poll, or stdout is not a file
     return any(events & (select.POLLERR | select.POLLHUP) for _, events in watched.poll(0))

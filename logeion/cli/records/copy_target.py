@@ -68,7 +68,7 @@ async def open_source_and_target(
     found = await other.retrying(lambda: other.topic(target, fresh=True), what=f"metadata of {target!r}")
     try:
         settings = {row.name: row.value or "" for row in await Admin(other).topic_configs(target)}
-    except (TopicAuthorizationFailedError, UnknownTopicOrPartitionError):
+    except TopicAuthorizationFailedError, UnknownTopicOrPartitionError:
         settings = {}
     return Side(cluster, here, info, {}), Side(other, there, found, settings)
 

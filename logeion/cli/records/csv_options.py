@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, tzinfo
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
 if TYPE_CHECKING:
     from logeion.csv import Options
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def parse_separator(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
@@ -54,7 +52,7 @@ def _parse_time_zone(context: click.Context, option: click.Parameter, text: str 
 
     try:
         return UTC if text == "UTC" else ZoneInfo(text)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise click.BadParameter(f"this system knows no zone {text!r}; write one like Europe/Berlin") from None
 
 
@@ -97,7 +95,7 @@ _OPTIONS = (
 )  # fmt: skip
 
 
-def csv_options(command: F) -> F:
+def csv_options[F: Callable[..., Any]](command: F) -> F:
     """The flags of ``produce --input csv``."""
     for option in reversed(_OPTIONS):
         command = option(command)

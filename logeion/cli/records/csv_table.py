@@ -140,7 +140,7 @@ def _value_to_cells(value: bytes, is_json: bool) -> Cells:
     """The fields of an object. Any other value is the one cell "value"."""
     try:
         return {name: _json_to_cell(bytes(part)) for name, part in _fields(value).items()}
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         if is_json:
             return {"value": _json_to_cell(value)}
         return {"value": Number(text) if _NUMBER.fullmatch(text := value.decode()) else text}

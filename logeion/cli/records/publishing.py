@@ -98,7 +98,7 @@ class Publishing:
             await self._count_unsent_records(feed)
             raise
         except asyncio.CancelledError:
-            # Before Python 3.11.3, a timeout in a cancelled task raises CancelledError.
+            # A second Ctrl-C ends the wait too.
             with suppress(TimeoutError, asyncio.CancelledError):
                 async with asyncio.timeout(LAST_ANSWERS_S):
                     await producer.flush()
@@ -133,7 +133,7 @@ class Publishing:
                     oldest = stamp
                 try:
                     batch, index = place(topic, value, key, headers, partition, stamp)
-                except (BufferFullError, UnknownTopicOrPartitionError):
+                except BufferFullError, UnknownTopicOrPartitionError:
                     batch, index = await self._wait_and_append_record(producer, item, stamp)
                 outcome.track_record(batch, index)
                 if self._each:

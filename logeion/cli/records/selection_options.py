@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from logeion.cli.kit.common import F, parse_timestamp_ms
+from logeion.cli.kit.common import parse_timestamp_ms
 from logeion.cli.kit.units import parse_seconds
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class Wanted(NamedTuple):
     selection: Selection
 
 
-def from_option(default: str) -> Callable[[F], F]:
+def from_option[F: Callable[..., Any]](default: str) -> Callable[[F], F]:
     """--from, with this default in its help."""
     return click.option(
         "--from", "begin", metavar="start|end|N|-N|@TIME",
@@ -54,7 +54,7 @@ def from_option(default: str) -> Callable[[F], F]:
     )  # fmt: skip
 
 
-def selection_options(command: F) -> F:
+def selection_options[F: Callable[..., Any]](command: F) -> F:
     """The options that ``parse_selection`` reads."""
     for option in reversed(_OPTIONS):
         command = option(command)

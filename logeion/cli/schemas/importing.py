@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from graphlib import CycleError, TopologicalSorter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -12,7 +12,6 @@ from logeion.cli.kit.terminal import print_err
 from logeion.client.errors import RegistryError
 from logeion.client.registry.api import Registry, Stored, config_path, subject_path
 
-T = TypeVar("T")
 Version = tuple[str, int]
 
 
@@ -46,7 +45,7 @@ async def read_registry_contents(source: Registry) -> Contents:
     return Contents(sort_by_references(schemas), deleted, levels)
 
 
-async def _get_or_empty(source: Registry, path: str, shape: type[T]) -> T:
+async def _get_or_empty[T](source: Registry, path: str, shape: type[T]) -> T:
     try:
         return await source.request_with_retries("GET", path, shape)
     except RegistryError as error:

@@ -13,7 +13,6 @@ from logeion.cli.kit.common import (
     NOT_FOUND,
     UNHEALTHY,
     CliError,
-    F,
     confirm_or_abort,
     connection_options,
     format_count,
@@ -55,18 +54,18 @@ def _validate_subject(context: click.Context, argument: click.Parameter, subject
     return subject
 
 
-def _shared_options(command: F) -> F:
+def _shared_options[F: Callable[..., Any]](command: F) -> F:
     return output_option(registry_url_option(connection_options(command)))
 
 
-def _type_option(command: F) -> F:
+def _type_option[F: Callable[..., Any]](command: F) -> F:
     return click.option(
         "--type", "codec", type=click.Choice(["avro", "json-schema", "protobuf"]),
         help="The schema's format.  [default: by the file; avro for a class]",
     )(command)  # fmt: skip
 
 
-def _source_options(command: F) -> F:
+def _source_options[F: Callable[..., Any]](command: F) -> F:
     command = click.option(
         "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
         help="A registered schema that the file knows by NAME; may be repeated.",
@@ -76,7 +75,7 @@ def _source_options(command: F) -> F:
     )
 
 
-def _version_option(text: str) -> Callable[[F], F]:
+def _version_option[F: Callable[..., Any]](text: str) -> Callable[[F], F]:
     return click.option("-v", "--version", type=click.IntRange(min=1), help=text)
 
 

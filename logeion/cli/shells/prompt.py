@@ -31,7 +31,7 @@ class History(FileHistory):
             path = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser() / "logeion" / "history"
             path.parent.mkdir(parents=True, exist_ok=True)
             os.close(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
-        except (OSError, RuntimeError):  # RuntimeError: the user has no home folder
+        except OSError, RuntimeError:  # RuntimeError: the user has no home folder
             path = Path(os.devnull)
         super().__init__(str(path))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -13,8 +13,6 @@ import click
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
-    F,
-    T,
     confirm_or_abort,
     connection_options,
     format_size,
@@ -37,7 +35,7 @@ OTHERS_MAX = 10_000
 STORE_HINT = "name the store with --node-config, with --url and --endpoint, or with LOGEION_TIERING__* variables"
 
 
-def _store_options(command: F) -> F:
+def _store_options[F: Callable[..., Any]](command: F) -> F:
     file = UserPath(dir_okay=False, path_type=Path)
     for option in (
         click.option("--endpoint", metavar="URL", help="The S3-compatible server, instead of tiering.endpoint."),
@@ -197,7 +195,7 @@ def _open_configured_store(node_config: Path | None, url: str | None, endpoint: 
     return create_object_store(settings)
 
 
-def _run_store_operation(work: Coroutine[Any, Any, T]) -> T:
+def _run_store_operation[T](work: Coroutine[Any, Any, T]) -> T:
     import asyncio
 
     from logeion.tiering.stores import StoreError

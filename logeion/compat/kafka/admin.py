@@ -6,7 +6,7 @@ import enum
 import time
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -84,7 +84,6 @@ __all__ = [
     "UserScramCredentialUpsertion",
 ]
 
-T = TypeVar("T")
 ZEROS = "0" * 32
 
 

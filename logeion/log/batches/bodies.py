@@ -11,7 +11,7 @@ from logeion.wire.errors import CorruptMessageError, OversizedError, WireError
 
 from ..config import LogConfig
 from ..disk.files import Data
-from ..steps import Claim, Steps, T, run_in_thread
+from ..steps import Claim, Steps, run_in_thread
 
 # What reading raises for records that are malformed or past a limit.
 UNREADABLE = (CorruptMessageError, WireError)
@@ -24,7 +24,7 @@ QUICK_BYTES = 128 * 1024
 LARGE_BYTES = 1024 * 1024
 
 
-def with_decompressed_body(
+def with_decompressed_body[T](
     batch: Data, header: BatchHeader, config: LogConfig, use: Callable[[memoryview], Steps[T]]
 ) -> Steps[T]:
     """What ``use`` makes of the decompressed body. Raises one of ``UNREADABLE``."""

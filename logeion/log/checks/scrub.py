@@ -77,7 +77,7 @@ class Scrub:
         # A power cut may tear a snapshot. That does no harm: a start sees the wrong CRC, and reads the log instead.
         return next((f"{name} does not match the log" for name in self.stale if not name.endswith(names.SNAPSHOT)), "")
 
-    def scan_in_steps(self, offset: int | None = None) -> Generator[int, None, None]:
+    def scan_in_steps(self, offset: int | None = None) -> Generator[int]:
         """Read the log, or the segment of this offset. Yields each step's cost in bytes. Raises ``StorageError``."""
         survey, reached = self.survey, 0
         for base in survey.bases if offset is None else survey.segment_bases_from(offset):

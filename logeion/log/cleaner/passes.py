@@ -21,7 +21,7 @@ from ..formats import names
 from ..log import Log
 from ..reading.lookup import check_batch_crc
 from ..restart.snapshots import drop_orphaned_snapshots
-from ..steps import Steps, Syncs, T
+from ..steps import Steps, Syncs
 from .compacted_batch import (
     add_keys_to_offset_map,
     build_empty_batch,
@@ -83,7 +83,7 @@ def _readable_record_count(log: Log, header: BatchHeader) -> int:
     return min(header.count, min(header.last_offset_delta + 1, log.config.max_decoded_records))
 
 
-def _apply_to_records(
+def _apply_to_records[T](
     log: Log, batch: bytes, header: BatchHeader, use: Callable[[BatchHeader, memoryview], Steps[T]]
 ) -> Steps[T | None]:
     """What ``use`` makes of the records; None if they cannot be read. That is the producer's fault, and no damage."""

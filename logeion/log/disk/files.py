@@ -13,13 +13,13 @@ import os
 import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from logeion import host
 
 from . import loop_guard
 
-Data: TypeAlias = bytes | bytearray | memoryview
+type Data = bytes | bytearray | memoryview
 
 # The kernel takes at most this many pieces in one vectored write (IOV_MAX of Linux).
 IOV_MAX = 1024

@@ -11,11 +11,9 @@ import logging
 import traceback
 from collections.abc import Callable
 from threading import get_ident
-from typing import TypeVar
 
 log: logging.Logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 WARNING = "a sync has blocked the event loop"
 RACE_WARNING = "a log was used beside its disk job"
@@ -38,7 +36,7 @@ def warn_if_sync_forbidden() -> None:
         log.warning("%s in %s; no data is at risk, but %s", WARNING, _format_call_stack(), _PLEASE_REPORT)
 
 
-def call_with_sync_allowed(call: Callable[[], T]) -> T:
+def call_with_sync_allowed[T](call: Callable[[], T]) -> T:
     """The result of a call that may sync in the loop. The design page must list each caller, with its reason."""
     thread = get_ident()
     _exempt.append(thread)

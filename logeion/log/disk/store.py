@@ -7,7 +7,6 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, count
-from typing import TypeVar
 
 from logeion.wire.errors import MalformedError, StorageError
 
@@ -16,8 +15,6 @@ from ..formats.names import METADATA, parse_segment_name
 from .files import Data, Entry, Files
 
 FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
-
-T = TypeVar("T")
 
 
 class DamageError(StorageError):
@@ -153,7 +150,7 @@ class Store:
         except OSError as error:
             raise wrap_os_error(error, "read", self.file_path(name)) from error
 
-    def read_decoded(self, name: str, decode: Callable[[bytes], T], limit: int = 1 << 20) -> T | None:
+    def read_decoded[T](self, name: str, decode: Callable[[bytes], T], limit: int = 1 << 20) -> T | None:
         """What a small file says; None when there is none, or when it is malformed."""
         data = self.read_small_file(name, limit)
         try:

@@ -150,7 +150,7 @@ def decode_sync_failure(data: bytes) -> Failure:
     """The marker of a failed sync. Never raises: a torn marker still says that a sync failed."""
     try:
         return msgspec.json.decode(data, type=Failure)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return Failure(cause="unknown", synced_end=0, boot_id="")
 
 
@@ -176,7 +176,7 @@ def decode_topic_id(data: bytes) -> str:
         raw = base64.urlsafe_b64decode(fields["topic_id"] + "==")
         if len(raw) != 16:
             raise ValueError
-    except (ValueError, KeyError, UnicodeDecodeError):
+    except ValueError, KeyError, UnicodeDecodeError:
         raise MalformedError("not a partition.metadata file") from None
     return raw.hex()
 

@@ -125,7 +125,7 @@ class EpochCache:
             version, count = int(lines[0]), int(lines[1])
             rows = [tuple(map(int, line.split(" "))) for line in lines[2 : 2 + count]]
             rest = lines[2 + count :]
-        except (ValueError, IndexError, UnicodeDecodeError):
+        except ValueError, IndexError, UnicodeDecodeError:
             raise MalformedError("not a leader epoch checkpoint") from None
         entries = [(row[0], row[1]) for row in rows if len(row) == 2]
         if version != 0 or len(entries) != count or not rest or any(rest):

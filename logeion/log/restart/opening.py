@@ -83,7 +83,7 @@ def needs_slow_recovery(files: Files, directory: str) -> bool:
         if not store.has_lost_page_cache(point):
             return False
         return files.exists(directory) and not files.exists(store.file_path(names.CLEAN_SHUTDOWN))
-    except (OSError, StorageError):
+    except OSError, StorageError:
         return False  # opening the log says what is wrong
 
 
@@ -97,7 +97,7 @@ def is_young(files: Files, directory: str) -> bool:
         point = store.read_decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
         if point is None or point.offset or (point.boot_id, point.mount_id) != (files.boot_id(), store.mount_id()):
             return False
-    except (OSError, StorageError):
+    except OSError, StorageError:
         return False
     history = (names.CLEAN_SHUTDOWN, names.ROLLED, names.LOG_START, names.LOWER_START, names.TIER)
     return not any(files.exists(store.file_path(name)) for name in history)
@@ -114,7 +114,7 @@ def crashed_while_appending(files: Files, directory: str) -> bool:
         listed = store.list_entries()
         state = store.read_decoded(names.STATE, checkpoints.State.decode)
         epochs = store.read_decoded(names.EPOCHS, EpochCache.decode)
-    except (OSError, StorageError):
+    except OSError, StorageError:
         return False
     if state is None or epochs is None or epochs.epoch_at(state.high_watermark - 1) != epochs.latest_epoch:
         return False  # the last epoch may have no record, and its removal needs a sync
@@ -200,7 +200,7 @@ def read_topic_id(files: Files, directory: str) -> str | None:
     """The id of the topic whose log lies in this directory; None if that cannot be read."""
     try:
         return checkpoints.decode_topic_id(files.read_file(f"{directory}/{names.METADATA}", checkpoints.LIMIT))
-    except (OSError, MalformedError):
+    except OSError, MalformedError:
         return None
 
 

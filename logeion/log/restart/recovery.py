@@ -31,7 +31,7 @@ from ..config import LogConfig
 from ..disk import tier_file
 from ..disk.files import Entry
 from ..disk.segment import Segment
-from ..disk.store import DamageError, Store, T, wrap_os_error
+from ..disk.store import DamageError, Store, wrap_os_error
 from ..disk.swap import finish_segment_swap
 from ..disk.walk import Walk
 from ..formats import checkpoints, names, txn_index
@@ -366,7 +366,7 @@ class Recovery:
                 f"{path}: {error}; only this file says which records were deleted: replace this replica", path
             ) from None
 
-    def _read_unsynced_checkpoint(self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
+    def _read_unsynced_checkpoint[T](self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
         """What a file says that is written in place without a sync; None if it is missing, empty or torn."""
         data = self._store.read_small_file(name, checkpoints.LIMIT)
         try:
@@ -597,7 +597,7 @@ def scan_from_last_index_entry(store: Store, last: Segment, on_batch: Callable[[
             if position >= last.size:
                 return None
         indexed = last.max_timestamp_and_offset()
-    except (OSError, StorageError, struct.error):
+    except OSError, StorageError, struct.error:
         return None
     since = 0
     with last.open_for_reading() as fd:

@@ -108,7 +108,7 @@ def format_logical_value(node: Type, raw: Any) -> str | None:
     if logical in _TIMES_AS_TEXT.get(node.kind, ()):
         try:
             return str(TO_TIME[logical](raw).isoformat()).replace("+00:00", "Z")
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return None
     if _is_decimal(node):
         if len(raw) > _DIGITS_MAX:
@@ -125,7 +125,7 @@ def parse_logical_value(node: Type, value: Any) -> Any:
         try:
             kind = date if family == "date" else time if family == "time" else datetime
             return FROM_TIME[logical](kind.fromisoformat(value))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise PayloadError(
                 f'{format_json_preview(value)} is no {logical}; write it as "{_EXAMPLES[family]}"'
             ) from None

@@ -119,7 +119,7 @@ def _encode_scalar(node: Type, value: Any) -> bytes:
                 return encode_primitive("bytes", raw)
             if len(raw) == node.size:
                 return raw
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         pass
     raise _type_mismatch_error(node, value)
 

@@ -220,7 +220,7 @@ class _Graph:
             for step in steps:
                 key = int(step) if isinstance(target.schema, list) else step.replace("~1", "/").replace("~0", "~")
                 target = _subschema_location(target, target.schema[key])
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             if address.startswith(("http://json-schema.org/", "https://json-schema.org/")):
                 return Node({"$dynamicRef": reference})  # the validator knows the drafts' own schemas
             raise InvalidSchemaError(

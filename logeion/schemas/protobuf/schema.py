@@ -295,7 +295,7 @@ def message_to_json_value(message: Any) -> Any:
 def _decode_base64_descriptor(text: str) -> FileDescriptorProto:
     try:
         return FileDescriptorProto.FromString(base64.b64decode(text))
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         raise InvalidSchemaError("the Protobuf schema is neither a .proto text nor a descriptor in base64") from None
 
 

@@ -11,7 +11,7 @@ import functools
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -52,7 +52,6 @@ from .tails import Tails
 from .tasks import OwnedTask
 from .writer import Writer
 
-T = TypeVar("T")
 COMMIT_STEPS = ("send_outputs", "send_changes", "send_offsets", "commit_transaction", "save")
 COMMIT_S, COMMIT_BYTES = 0.1, 8 * 1024 * 1024
 CACHE_BYTES = 32 * 1024 * 1024
@@ -137,7 +136,7 @@ class Runtime:
                 if self._everywhere is not None:
                     self._everywhere.store.close()
 
-    def _run_blocking(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run_blocking[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self._background.run_and_wait(work)
 
     def _call_soon_on_loop(self, function: Callable[..., object], *arguments: object) -> None:
@@ -428,7 +427,7 @@ class Runtime:
             self._read_into_copy(copy, tp)
         self._tables.watches[tp].on_processed_up_to(fetched.offset)
 
-    def _call_fetching_schemas(self, work: Callable[[], T]) -> T:
+    def _call_fetching_schemas[T](self, work: Callable[[], T]) -> T:
         while True:
             try:
                 return work()

@@ -13,7 +13,7 @@ import functools
 import hashlib
 import json
 from collections.abc import Callable
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -25,7 +25,6 @@ from ..errors import StreamsError
 from .outlines import Outline
 from .store import Row, Store
 
-T = TypeVar("T")
 # No Avro number begins so, so a reader that does not know the mark fails.
 MARK, DIGEST_BYTES = b"\xff" * 10, 8
 # Where the file of the ``everywhere`` tables keeps its schemas. No topic can have this name.
@@ -80,7 +79,7 @@ class Schemas:
         """Empty for new state, and for that of a release which kept no schemas."""
         return self._get_or_load(f"writers/{name}", Writers) or Writers()
 
-    def schema_by_digest(self, digest: str, kind: type[T]) -> T:
+    def schema_by_digest[T](self, digest: str, kind: type[T]) -> T:
         """The schema of this digest."""
         if (found := self._get_or_load(f"schema/{digest}", kind)) is None:
             raise StreamsError(f"the schema {digest} of stored rows is missing", "it takes Read on <name>-checkpoints")
@@ -132,7 +131,7 @@ class Schemas:
         if self._get_or_load(key, type(described)) != described:
             self._known[key], self.changed[key.encode()] = described, (msgspec.json.encode(described), None)
 
-    def _get_or_load(self, key: str, kind: type[T]) -> T | None:
+    def _get_or_load[T](self, key: str, kind: type[T]) -> T | None:
         if key not in self._known:
             stored = self.store.get(self._topic, key.encode())[0]
             try:

@@ -10,7 +10,7 @@ import dataclasses
 import itertools
 import math
 from collections.abc import Hashable, Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -24,7 +24,6 @@ from ..routes import Repartitioned, partitioning_key_encoder
 from ..state.rows import Rows
 from ..tables import TableOf
 
-T = TypeVar("T")
 # A task samples the first calls for each input, and then one in ``EVERY_CALLS``. A prime falls in step with few inputs.
 FIRST_CALLS, EVERY_CALLS = 300, 211
 KEYS_MAX, KEY_BYTES_MAX = 10_000, 1000
@@ -155,7 +154,7 @@ class KeyCheck:
         for state, key in used:
             try:
                 use, seen = self._uses[state], Seen(key, task, state.encoded_key(key))
-            except (KeyError, TypeError, ValueError):  # a table that is everywhere, or a key that it has refused
+            except KeyError, TypeError, ValueError:  # a table that is everywhere, or a key that it has refused
                 continue
             # A total under task.partition may equal the record's key by chance.
             if seen.encoded == b"%d" % task and not isinstance(state, TableOf):
@@ -257,7 +256,7 @@ class KeyCheck:
             )
 
 
-def _bounded_setdefault(kept: dict[Hashable, T], identity: Hashable, new: T, limit: int = KEYS_MAX) -> T:
+def _bounded_setdefault[T](kept: dict[Hashable, T], identity: Hashable, new: T, limit: int = KEYS_MAX) -> T:
     """``setdefault``. A full dict drops its newer half, so it has early keys and recent ones."""
     if len(kept) >= limit and identity not in kept:
         for _ in range(limit // 2):

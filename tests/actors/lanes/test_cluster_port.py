@@ -373,7 +373,7 @@ def test_without_the_secret_no_actor_hears_a_byte(tmp_path: Path, data: bytes) -
         sock, _ = await greeted(host)
         try:
             await host.loop.sock_sendall(sock, data)
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass
         assert await read_to_end(sock) == b""
         sock.close()

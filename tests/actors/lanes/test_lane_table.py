@@ -141,7 +141,7 @@ def test_an_actor_is_replaced_under_its_name_while_others_dial(tmp_path: Path) -
                 try:
                     lane = await world.dial("partition")
                     assert await lane.request(Ping(), timeout_s=5) == Pong()
-                except (OSError, LaneError):
+                except OSError, LaneError:
                     await asyncio.sleep(0)
                     continue
                 assert lane.peer is not None

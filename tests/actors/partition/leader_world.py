@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from logeion.actors import messages as m
 from logeion.actors.partition.effects import (
@@ -21,7 +21,6 @@ from logeion.log.formats.epochs import EpochCache
 
 ALL, LEADER = -1, 1
 LAG_S = 1.5
-E = TypeVar("E")
 
 
 def peer(node: int, *, eligible: bool = True, broker_epoch: int | None = None) -> m.Peer:
@@ -125,7 +124,7 @@ def wait(machine: Machine, until: float) -> list[Effect]:
     return effects
 
 
-def only(effects: Sequence[Effect], kind: Callable[..., E]) -> list[E]:
+def only[E](effects: Sequence[Effect], kind: Callable[..., E]) -> list[E]:
     return [effect for effect in effects if type(effect) is kind]  # type: ignore[misc]
 
 

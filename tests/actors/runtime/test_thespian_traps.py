@@ -265,9 +265,7 @@ def test_nor_reach_it_through_a_dotted_name() -> None:
         seal._Unpickler(io.BytesIO(body)).load()
 
 
-def test_a_constant_of_the_socket_module_may_be_named_as_some_pythons_do(sealer: seal.Sealer) -> None:
-    """Debian 12's Python 3.11.2 pickles AF_INET by its own name; without this, no node starts there."""
-    assert seal._Unpickler(io.BytesIO(b"csocket\nAF_INET\n.")).load() is socket.AF_INET
+def test_of_the_socket_module_a_frame_may_name_only_the_types_of_its_constants(sealer: seal.Sealer) -> None:
     assert sealer.loads(sealer.dumps(socket.SOCK_STREAM)) is socket.SOCK_STREAM
     for name in (b"socket", b"error", b"gethostbyname", b"MSG_PEEK"):
         with pytest.raises(seal.SealError):

@@ -59,7 +59,7 @@ class Handle:
         self._callback, self._arguments = None, ()
         if callback is not None:
             callback(*arguments)
-        # A failed task reports its error when it is freed. On Python 3.13 its traceback keeps this frame.
+        # A failed task reports its error when it is freed. Its traceback keeps this frame.
         del callback, arguments
 
 
