@@ -459,3 +459,9 @@ class RebootstrapRequiredError(KafkaError, code=129):
     """The client's metadata of the cluster is too old."""
 
     hint = "connect to the bootstrap brokers again"
+
+
+class ControllerIdNotRegisteredError(KafkaError, code=136):
+    """No controller has registered with this id."""
+
+    hint = "check the controller's id"

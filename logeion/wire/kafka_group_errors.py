@@ -351,3 +351,15 @@ class ShareSessionLimitReachedError(KafkaError, code=133, retriable=True):
     """The broker has no room for another share session."""
 
     hint = "try again later"
+
+
+class GroupDeletionFailedError(KafkaError, code=134):
+    """The broker could not finish the deletion of the group."""
+
+    hint = "read the broker's message for the cause"
+
+
+class StreamsTopologyDescriptionUpdateFailedError(KafkaError, code=135):
+    """The broker could not store the description of the topology."""
+
+    hint = "read the broker's message for the cause"
