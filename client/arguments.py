@@ -30,8 +30,8 @@ import operator
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
 from numbers import Real
-from types import NoneType, UnionType
-from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hints
+from types import NoneType
+from typing import Any, Literal, TypeAliasType, Union, cast, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -113,6 +113,8 @@ class _Parameters:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         scope = inspect.unwrap(function).__globals__
+        owners = (scope.get(function.__qualname__.partition(".")[0]), function)
+        variables = {each.__name__: each for owner in owners for each in getattr(owner, "__type_params__", ())}
         self._title = function.__qualname__.removesuffix(".__init__").rpartition(".")[2]
         self._hints: dict[str, Any] = {}
         self._positional: list[str] = []
@@ -120,7 +122,7 @@ class _Parameters:
         for name, parameter in inspect.signature(function).parameters.items():
             hint = parameter.annotation
             if hint is not parameter.empty and parameter.kind is not parameter.VAR_KEYWORD and name != "cluster":
-                self._hints[name] = eval(hint, scope) if isinstance(hint, str) else hint
+                self._hints[name] = eval(hint, scope, variables) if isinstance(hint, str) else hint
             if parameter.kind is parameter.VAR_POSITIONAL:
                 self._rest = name
             elif parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
@@ -148,7 +150,9 @@ class _Parameters:
 
 def _union_members(hint: Any) -> tuple[Any, ...]:
     """The alternatives of a type. Those of a ``Literal`` are the types of its values."""
-    if get_origin(hint) in (Union, UnionType):
+    if isinstance(alias := get_origin(hint) or hint, TypeAliasType):
+        return _union_members(alias.__value__)
+    if get_origin(hint) is Union:
         return tuple(branch for part in get_args(hint) for branch in _union_members(part))
     return tuple(map(type, get_args(hint))) if get_origin(hint) is Literal else (hint,)
 
