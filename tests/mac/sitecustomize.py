@@ -54,6 +54,7 @@ def become_a_mac() -> None:
         for name in names.split():
             if hasattr(module, name):
                 delattr(module, name)
+    os.process_cpu_count = os.cpu_count  # as ``os`` defines it where it finds no ``sched_getaffinity``
     sys.addaudithook(refuse)
 
 

@@ -106,7 +106,13 @@ def same(ours: Any, theirs: Any, version: int, path: str) -> None:
 
 
 def _attribute(theirs: Any, name: str) -> Any:
-    for candidate in (name, name.removesuffix("_ms"), name.removeprefix("topic_"), name.removeprefix("cluster_")):
+    for candidate in (
+        name,
+        name.removesuffix("_ms"),
+        name.removeprefix("topic_"),
+        name.removeprefix("cluster_"),
+        f"{name}_or_member_epoch",
+    ):
         if hasattr(theirs, candidate):
             return getattr(theirs, candidate)
     raise AssertionError(f"{type(theirs).__name__} has no {name}")
