@@ -39,7 +39,8 @@ def test_the_walk_secures_three_hosts(tmp_path: Path) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout + done.stderr
 
-    run(generate)
+    # The page's hosts are on a network, and so get this option by default. Those of the test are on loopback.
+    run(generate.replace("systemd", "systemd --secure"))
     hosts = [tmp_path / f"host-{node}" for node in (1, 2, 3)]
     with ExitStack() as nodes:
         for node, host in enumerate(hosts, 1):

@@ -328,7 +328,7 @@ def test_other_values_of_pandas_and_numpy_are_refused_by_their_field():
         (datetime, np.datetime64("2013-01-01T12:00:00.000000001"), "microseconds"),
         (datetime, np.datetime64("NaT", "ns"), "None"),
         (datetime, pd.Timestamp(np.datetime64("20000-01-01")), "Timestamp cannot"),
-        (timedelta, np.timedelta64(5), "timedelta64 cannot"),
+        (timedelta, np.timedelta64(5, "Y"), "timedelta64 cannot"),
         (timedelta, np.timedelta64(1, "M"), "timedelta64 cannot"),
         (list[float], np.zeros(2), "tolist"),
         (float, np.float64("nan"), "NaN"),
