@@ -1,6 +1,6 @@
 # docker build -t logeion:local .
 # docker run --init --stop-timeout 600 -p 127.0.0.1:9092:9092 -v logeion:/var/lib/logeion logeion:local
-ARG BASE=python:3.13-slim
+ARG BASE=python:3.15-slim
 
 FROM ${BASE} AS build
 RUN command -v cc || (apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -156,6 +159,49 @@ def test_the_installer_chooses_only_the_extras_that_the_settings_need(extras: li
     lines = f'set -eu; settings=node-1.toml source=a.whl {choice} echo "$release" "$source"'
     release, source = subprocess.check_output(["sh", "-c", lines], cwd=tmp_path, text=True).split()
     assert (release.split("-")[1:], source) == (extras, f"a.whl[{','.join(extras)}]" if extras else "a.whl")
+
+
+def choose_python(folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    """Runs the lines of the installer that choose among the Pythons in ``folder``."""
+    run("generate", "systemd", "--insecure", "a", "b", "c", "--out", folder / "deploy")
+    script = (folder / "deploy/install.sh").read_text()
+    choice = script[script.index("\ntry_python()") : script.index("if [ -e /etc/logeion/cluster.secret ]")]
+    for tool in ("grep", "head"):
+        (folder / tool).symlink_to(shutil.which(tool))
+    lines = f'set -eu; fail() {{ echo "$*" >&2; exit 1; }}; here=deploy {choice} echo "$python"'
+    environment = {"PATH": str(folder), **variables}
+    return subprocess.run(["/bin/sh", "-c", lines], cwd=folder, env=environment, capture_output=True, text=True)
+
+
+def write_python(path: Path, change: str) -> None:
+    """This Python, after a statement that changes what it says about itself."""
+    program = shlex.quote(f"import sys; {change}; sys.argv[1] == '-c' and exec(sys.argv[2])")
+    path.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -c {program} "$@"\n')
+    path.chmod(0o755)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("sys.version_info = (3, 13, 9)", "is too old"),
+        ("sys.modules['ensurepip'] = None", "lacks venv"),
+        ("sys.executable = '/home/ann/python'", "is /home/ann/python, and logeion.service hides"),
+    ],
+)
+@pytest.mark.parametrize("named", ["", "python3"])
+def test_the_installer_passes_over_an_unfit_python_unless_that_is_named(
+    change: str, reason: str, named: str, tmp_path: Path
+) -> None:
+    write_python(tmp_path / "python3", change)
+    write_python(tmp_path / "python3.14", "sys.executable = '/opt/fit/python'")
+    done = choose_python(tmp_path, PYTHON=named)
+    assert (done.returncode, done.stdout) == ((1, "") if named else (0, "/opt/fit/python\n"))
+    assert (f"python3 {reason}" in done.stderr) == bool(named)
+
+
+def test_the_installer_says_what_to_do_without_a_python(tmp_path: Path) -> None:
+    done = choose_python(tmp_path)
+    assert done.returncode == 1 and "python3.15 is not installed" in done.stderr and "Install one" in done.stderr
 
 
 def test_the_installer_says_how_it_is_used(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Installs or updates one node as a service of systemd. Needs Python 3.11 or newer with venv; PYTHON names another one.
+# Installs or updates one node as a service of systemd. Needs Python 3.14 or newer with venv.
+# PYTHON names it. The default is the first of python3, python3.15 and python3.14 that fits.
 # A running node is restarted only if something has changed, and only while the cluster is healthy.
 # If the node then ends, it gets its earlier release and settings back.
 set -eu
@@ -21,9 +22,35 @@ for file in $files; do
     [ -f "$here/$file" ] || fail "$here/$file is missing"
 done
 source=$(realpath "$2")
-python=${PYTHON:-python3}
-"$python" -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' ||
-    fail "$python is not Python 3.11 or newer with venv; on Debian: apt-get install python3-venv"
+
+# Sets $python to this Python's own file, which stays the same when a link or a version manager's choice changes.
+# If the Python does not fit, adds the reason to $unfit.
+try_python() {
+    if ! command -v "$1" > /dev/null; then
+        reason="is not installed"
+    elif ! "$1" -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2> /dev/null; then
+        reason="is too old or does not start ($("$1" -V 2>&1 | head -n 1))"
+    elif ! python=$("$1" -c 'import ensurepip, os, sys; print(os.path.realpath(sys.executable))' 2> /dev/null); then
+        reason="lacks venv (Debian and Ubuntu have it as a package of its own)"
+    elif grep -qx ProtectHome=yes "$here/logeion.service" && echo "$python" | grep -Eq '^/(root|home)/'; then
+        reason="is $python, and logeion.service hides /root and /home from the node"
+    else
+        return 0
+    fi
+    unfit="$unfit
+  $1 $reason"
+    return 1
+}
+
+unfit=
+if [ -n "${PYTHON:-}" ]; then
+    try_python "$PYTHON"
+else
+    try_python python3 || try_python python3.15 || try_python python3.14
+fi || fail "Logeion needs Python 3.14 or newer with venv; nothing was changed$unfit
+Install one for all users, and keep the Python of the installed release. Then run this again.
+To name it: the third argument of push.sh, logeion_python in Ansible, or the variable PYTHON of install.sh."
+
 if [ -e /etc/logeion/cluster.secret ] && ! cmp -s "$here/cluster.secret" /etc/logeion/cluster.secret; then
     fail "/etc/logeion/cluster.secret is another secret; use the folder that installed this cluster"
 fi

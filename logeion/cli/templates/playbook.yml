@@ -1,5 +1,6 @@
 # Put one wheel of Logeion beside this file: LOGEION_BUILD=compiled pip wheel --no-deps CLONE_OF_LOGEION
 # Run the playbook again after a change of the wheel or the settings. It restarts one node at a time.
+# Each host needs Python 3.14 or newer. Set logeion_python if install.sh does not find it.
 - name: Install Logeion
   hosts: logeion
   become: true
@@ -43,7 +44,7 @@
         argv: [sh, install.sh, "{{ logeion_node | string }}", "{{ logeion_wheels[0] | basename }}"]
         chdir: "{{ logeion_files }}"
       environment:
-        PYTHON: "{{ logeion_python | default('python3') }}"
+        PYTHON: "{{ logeion_python | default('') }}"
       when: not ansible_check_mode
       register: logeion_installer
       changed_when: "'is unchanged' not in logeion_installer.stdout"

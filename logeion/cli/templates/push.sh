@@ -6,7 +6,7 @@ set -eu
 fail() { echo "error: $*" >&2; exit 1; }
 
 [ $# = 2 ] || [ $# = 3 ] || fail "usage: $0 NODE_ID root@HOST [PYTHON_ON_THE_HOST]"
-node=$1 target=$2 python=${3:-python3}
+node=$1 target=$2 python=${3:-}
 cd "$(dirname "$0")"
 set -- logeion-*.whl
 [ $# = 1 ] && [ -f "$1" ] ||
