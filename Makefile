@@ -149,7 +149,7 @@ test-compiled: compile ## unit tests, clusters, foreign clients and faults, with
 	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
 
 .PHONY: test-processes
-test-processes: install ## forks, exits, pools and signals on the oldest and the newest Python, and on 3.13 (needs micromamba)
+test-processes: install ## forks, exits, pools and signals on the other supported Python (needs micromamba)
 	$(PY) -m tests.matrix.processes
 
 .PHONY: long-tests

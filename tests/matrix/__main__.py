@@ -20,8 +20,8 @@ from tests.harness.tools import ROOT
 from tests.matrix import kernel
 from tests.matrix.pythons import (
     CACHE,
-    DEBIAN,
     NEWEST,
+    OWN,
     VERSIONS,
     SetupError,
     call,
@@ -32,7 +32,7 @@ from tests.matrix.pythons import (
     without_compilers,
 )
 
-PARTS = (*VERSIONS, "debian", "lowest", "kernel", "plain", "readme", "readme-plain")
+PARTS = (*VERSIONS, "own", "lowest", "kernel", "plain", "readme", "readme-plain")
 PARTS += tuple(f"readme-{version}" for version in VERSIONS[1:])
 ON_EACH_PYTHON = (
     "tests/matrix/installed.py",
@@ -70,7 +70,7 @@ def python_of(part: str, own: Path | None) -> Path:
         return environment(part, conda_forge(part), NEWEST)
     if part == "lowest":
         return environment(part, conda_forge(VERSIONS[0]), lowest())
-    return environment("own" if own else "debian", own or DEBIAN, NEWEST)
+    return environment("own", own or OWN, NEWEST)
 
 
 def is_compiled(part: str) -> bool:
@@ -112,7 +112,7 @@ def readme_works(part: str, folder: Path, instead: str | None) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.matrix", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
-    parser.add_argument("--python", type=Path, help="another Python for the parts debian, kernel and plain")
+    parser.add_argument("--python", type=Path, help="another Python for the parts own, kernel and plain")
     parser.add_argument("--run", metavar="COMMAND", help="a shell command in place of the tests")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):

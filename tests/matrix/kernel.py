@@ -121,7 +121,8 @@ def _boot(scratch: Path) -> None:
     environment = dict(os.environ)
     if "amx_tile" in Path("/proc/cpuinfo").read_text():
         environment["LD_PRELOAD"] = str(scratch / "whole_xstate.so")
-        call("cc", "-shared", "-fPIC", "-o", environment["LD_PRELOAD"], Path(__file__).with_name("whole_xstate.c"))
+        source = Path(__file__).with_name("whole_xstate.c")
+        call("cc", "-std=c23", "-shared", "-fPIC", "-o", environment["LD_PRELOAD"], source)
     with (scratch / "console").open("w") as console:
         guest = subprocess.Popen(
             [*before.split(), HOME / "usr/bin/linux.uml", *options.split()],

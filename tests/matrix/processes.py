@@ -1,7 +1,7 @@
 """Runs the tests of forks, exits, pools and signals on further Pythons, whose processes end in another order.
 
-These are the oldest and the newest supported one, and 3.13: the last whose pools fork by default. The Python that runs
-this module is left out, because the second tier has these tests.
+These are the supported ones. The Python that runs this module is left out, because the second tier has these tests.
+No supported Python's pools fork by default, so the tests ask for that by name.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import argparse
 import os
 import subprocess
 import sys
+import sysconfig
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,7 +18,7 @@ from pathlib import Path
 from tests.harness.tools import ROOT
 from tests.matrix.pythons import NEWEST, VERSIONS, SetupError, call, conda_forge, environment
 
-OTHERS = sorted({VERSIONS[0], "3.13", VERSIONS[-1]} - {"{}.{}".format(*sys.version_info)})
+OTHERS = [version for version in VERSIONS if version != sysconfig.get_python_version()]
 TESTS = [f"tests/client/test_{name}.py" for name in ("forks", "endings", "signals", "sigterm", "surroundings")]
 
 

@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 from packaging.requirements import Requirement
@@ -15,7 +16,8 @@ from packaging.requirements import Requirement
 from tests.harness.tools import ROOT, TOOLS
 
 CACHE = (TOOLS / "matrix").resolve()
-DEBIAN = Path("/usr/bin/python3")
+# The Python from which .venv was made.
+OWN = Path(sys.base_prefix, f"bin/python{sysconfig.get_python_version()}")
 TEST_TOOLS = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "psutil", "httpx")
 COMPILER = re.compile(r"(^|-)([gt]?cc|clang|c[89]9|[cg]\+\+)(\W|$)")
 
@@ -51,7 +53,7 @@ def lowest() -> list[str]:
 
 
 def conda_forge(version: str) -> Path:
-    """conda-forge's build of this Python."""
+    """conda-forge's build of this Python. A copy of its folder runs too."""
     home = CACHE / f"conda-{version}"
     if not (home / "complete").exists():
         shutil.rmtree(home, ignore_errors=True)

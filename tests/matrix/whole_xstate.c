@@ -9,12 +9,13 @@
 #include <string.h>
 #include <sys/uio.h>
 
-enum { GETREGSET = 0x4204, SETREGSET = 0x4205 };
+constexpr int GETREGSET = 0x4204;
+constexpr int SETREGSET = 0x4205;
 
 static long (*real_ptrace)(int, int, void *, void *);
 static char state[1 << 16];
 
-__attribute__((constructor)) static void find_ptrace(void) { real_ptrace = dlsym(RTLD_NEXT, "ptrace"); }
+[[gnu::constructor]] static void find_ptrace() { real_ptrace = dlsym(RTLD_NEXT, "ptrace"); }
 
 long ptrace(int request, int pid, void *kind, void *data) {
     struct iovec *given = data, whole = {state, sizeof state};
