@@ -1,5 +1,5 @@
 module queue
 
-go 1.26.8
+go 1.27
 
-require github.com/twmb/franz-go/pkg/kmsg v1.15.1
+require github.com/twmb/franz-go/pkg/kmsg v1.15.3
