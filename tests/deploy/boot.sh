@@ -12,6 +12,8 @@ mount -o bind,ro /usr usr
 mount -o bind,ro "$2" shared
 mount -t tmpfs none usr/local
 mkdir usr/local/bin
+# As on a host whose distribution has an older python3.
+for file in shared/python/bin/python3.??; do ln -s "/$file" usr/local/bin; done
 for name in system system-generators; do mount -t tmpfs none usr/lib/systemd/$name; done
 for name in sysinit basic multi-user network-online; do echo '[Unit]' > usr/lib/systemd/system/$name.target; done
 if [ ! -e etc/passwd ]; then

@@ -12,9 +12,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.console.dashboards import prometheus_in
+from tests.deploy.scraping import check_scraping
 from tests.harness.in_process import run
-from tests.harness.polling import until
 
 
 @pytest.mark.second_tier
@@ -23,19 +22,14 @@ def test_a_secured_cluster_starts_and_shows_its_metrics_only_to_its_prometheus(t
     network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
     hosts, authority = [f"{network}.{node}" for node in (1, 2, 3)], tmp_path / "certs/ca.pem"
     run("generate", "systemd", "--secure", *hosts, "--out", tmp_path)
-    scrape = [f"--scrape={host}:9644" for host in hosts]
-    config = run("generate", "prometheus", *scrape, "--token-file", tmp_path / "read.token", "--ca-file", authority)
-    (tmp_path / "prometheus.yml").write_text(config.replace("15s", "1s"))
-    (tmp_path / "logeion-rules.yml").write_text(run("generate", "prometheus"))
     with contextlib.ExitStack() as stack:
         serve = [sys.executable, "-m", "logeion", "serve"]
         for node in (1, 2, 3):
             flags = [f"--config=node-{node}.toml", f"--data=data-{node}"]
             stack.callback(stack.enter_context(subprocess.Popen([*serve, *flags], cwd=tmp_path)).terminate)
-        evaluate = stack.enter_context(prometheus_in(tmp_path))
         profile = ("--profile", tmp_path / "admin.properties")
         run("cluster", "health", "--wait", "120", *profile)
-        until(lambda: len(evaluate("up == 1")) == 5, 60, "three nodes, and the cluster from two of them")
+        check_scraping(tmp_path, hosts)
         assert "gateway" in run("actors", *profile)
         with httpx.Client(verify=ssl.create_default_context(cafile=authority), trust_env=False, timeout=60) as http:
             statuses = {"livez": 200, "readyz": 200, "metrics": 401, "api/topics": 401}

@@ -21,9 +21,11 @@ import psutil
 import pytest
 
 from logeion.builds import tools
+from tests.deploy.scraping import check_scraping
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
+from tests.matrix.pythons import VERSIONS, conda_forge
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(3600)]
 # The manual's addresses. They exist only in the private network.
@@ -77,21 +79,24 @@ class Host:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The part of the clone that .dockerignore lets through, and all wheels: the hosts reach no package index."""
+    """The newest Python, what .dockerignore lets through of the clone, and all wheels: the hosts reach no index."""
     folder = tmp_path_factory.mktemp("shared")
     folder.chmod(0o755)
+    python = conda_forge(VERSIONS[-1])
+    call("cp", "-a", python.parents[1], folder / "python")
     (folder / "clone").mkdir()
     call("cp", "-a", *re.findall(r"^!(.*)", (ROOT / ".dockerignore").read_text(), re.M), folder / "clone", cwd=ROOT)
     built = shutil.copytree(folder / "clone", folder / "built", symlinks=True)
     wanted = (f"{built}[schemas]", "wheel", *tools.TOOLS)
-    call("env", "LOGEION_BUILD=compiled", sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", *wanted)
+    pip = (sys.executable, "-m", "pip", "--python", python)
+    call("env", "LOGEION_BUILD=compiled", *pip, "wheel", "-q", "-w", folder / "wheels", *wanted)
     return folder
 
 
 @pytest.fixture
 def hosts(request: pytest.FixtureRequest, tmp_path: Path, shared: Path) -> Iterator[list[Host]]:
     require_root()
-    require_tool("systemctl", "apt-get install systemd python3-venv")
+    require_tool("systemctl", "apt-get install systemd")
     addresses = "".join(f"ip address add {address} dev lo; " for address in ADDRESSES)
     holder = ["unshare", "--net", "sh", "-ec", f"ip link set lo up; {addresses}echo; exec cat"]
     with contextlib.ExitStack() as stack:
@@ -111,6 +116,17 @@ def write_ssh(folder: Path, hosts: list[Host]) -> None:
     (folder / "ssh").chmod(0o755)
 
 
+@contextlib.contextmanager
+def network_of(host: Host) -> Iterator[None]:
+    """This thread, and the processes that it starts, are in the hosts' network."""
+    with open("/proc/thread-self/ns/net") as own, open(f"/proc/{host.network}/ns/net") as private:
+        os.setns(private, os.CLONE_NEWNET)
+        try:
+            yield
+        finally:
+            os.setns(own, os.CLONE_NEWNET)
+
+
 def check_secrets(host: Host, node: int) -> None:
     """The host has only its own keys, and other users can read no secret."""
     keys = host.sh("find /etc /tmp /root /var/cache -name '*.key' -printf '%f\\n' || true").split()
@@ -125,6 +141,7 @@ def test_the_manual_secures_three_hosts_and_a_fourth_joins(hosts: list[Host], sh
     own = tmp_path / "operator"
     clone = shutil.copytree(shared / "clone", own / "clone", symlinks=True)
     write_ssh(own, hosts)
+    (own / "python3").symlink_to(shared / "python/bin/python3")
     settings = [f"HOME={own}", f"PATH={own}:/usr/bin", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS={shared}/wheels"]
 
     def typed(script: str) -> str:
@@ -144,6 +161,8 @@ def test_the_manual_secures_three_hosts_and_a_fourth_joins(hosts: list[Host], sh
     assert json.loads(typed(f"{console}/api/login --data @login"))["user"] == "admin"
     for node, host in enumerate(hosts, 1):
         check_secrets(host, node)
+    with network_of(hosts[0]):
+        check_scraping(own / "deploy", ADDRESSES)
 
     # A renewed certificate, by the commands of security.md and upgrading.md.
     before = hosts[1].unit("MainPID")
@@ -181,6 +200,8 @@ def test_ansible_secures_three_hosts_adds_one_and_systemd_keeps_them_running(hos
     assert ADDRESSES[3] in first.sh("cat /etc/logeion/client.properties")
     assert [host.unit("MainPID") == pid for host, pid in zip(hosts, before, strict=True)] == [True, False, True, False]
     check_secrets(fourth, 4)
+    with network_of(first):
+        check_scraping(out, ADDRESSES)
 
     second.sh("systemctl kill --kill-whom=main -s KILL logeion")
     until(lambda: second.unit("NRestarts") == "1", 60)
@@ -211,6 +232,9 @@ def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts:
     assert "is started" in call(*CLEAN, f"PATH={out}:/usr/bin", out / "push.sh", 1, f"root@{ADDRESSES[0]}")
     assert play(out, hosts) == [1]  # it only copies the files
     host.sh(f"echo '{{}}' | logeion schema register any - --type json-schema -b {ADDRESSES[0]}:9092")
+
+    before = host.unit("MainPID")
+    assert "needs Python 3.14 or newer" in host.sh(f"PYTHON=false {install}", code=1) and host.unit("MainPID") == before
 
     (out / "node-1.files").write_text("own/note\n")
     (out / "own").mkdir()

@@ -20,7 +20,6 @@ from tests.harness.hosts import sandbox
 DEBIAN = {name: name for name in ("podman", "runc", "catatonit", "iptables", "mmdebstrap")} | {
     "/usr/lib/podman/netavark": "netavark",
     "/usr/lib/podman/aardvark-dns": "aardvark-dns",
-    "/usr/bin/python3": "python3",
     "dpkg-scanpackages": "dpkg-dev",
     "containerd": "containerd",
     "/usr/lib/cni/bridge": "containernetworking-plugins",

@@ -1,6 +1,7 @@
 """Builds the Dockerfile without a registry of images, and keeps the result in .tools/containers.
 
-The base is this machine's release of Debian. Like python:slim it has Python and its headers, but no compiler.
+The base is this machine's release of Debian, with conda-forge's build of the Dockerfile's Python. Like python:slim it
+has Python's headers, but no compiler.
 The build has no network: apt and pip install from a mounted folder.
 """
 
@@ -17,9 +18,11 @@ from pathlib import Path
 from logeion.builds import tools
 from tests.deploy.containers.podman import HOME, IMAGE, call, podman
 from tests.harness.tools import ROOT, TOOLS
+from tests.matrix.pythons import conda_forge
 
 CACHE = TOOLS / "containers"
-BASE, PACKAGES, SAVED = CACHE / "base.tar", CACHE / "packages", CACHE / "image.tar"
+[PYTHON] = re.findall(r"BASE=python:([\d.]+)", (ROOT / "Dockerfile").read_text())
+BASE, PACKAGES, SAVED = CACHE / f"base-{PYTHON}.tar", CACHE / "packages", CACHE / "image.tar"
 # This folder exists if the source was copied into an older image.
 QUICK = HOME / "quick"
 BUILD_S = 3600
@@ -36,10 +39,10 @@ def fetch() -> None:
     [names] = re.findall(r"/src\[(.*)\]", (ROOT / "Dockerfile").read_text())
     extras = [setup["options.extras_require"][name] for name in names.split(",")]
     wanted = [setup["options"]["install_requires"], *extras, *tools.TOOLS]
-    text, stamp = "\n".join(wanted), PACKAGES / "requirements.txt"
+    text, stamp = "\n".join(wanted), PACKAGES / f"requirements-{PYTHON}.txt"
     if not stamp.exists() or stamp.read_text() != text:
         print("downloading wheels", flush=True)
-        pip = (sys.executable, "-m", "pip", "--python", "/usr/bin/python3")
+        pip = (sys.executable, "-m", "pip", "--python", conda_forge(PYTHON))
         call(*pip, "wheel", "-w", PACKAGES, *filter(None, text.splitlines()), timeout=BUILD_S)
         stamp.write_text(text)
 
@@ -51,10 +54,12 @@ def _make_base() -> None:
     hooks = (
         "APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install --yes --download-only gcc libc6-dev",
         f'cp "$1"/var/cache/apt/archives/*.deb "{PACKAGES}"',
+        f'cp -a "{conda_forge(PYTHON).parents[1]}" "$1/opt/python"',
+        'ln -s /opt/python/bin/python3 "$1/usr/local/bin"',
         'echo "deb [trusted=yes] file:/packages ./" > "$1/etc/apt/sources.list"',
         r'printf "[global]\nno-index = true\nfind-links = /packages\n" > "$1/etc/pip.conf"',
     )
-    options = ["--variant=apt", "--include=python3-venv,libpython3-dev,passwd", "--format=tar"]
+    options = ["--variant=apt", "--include=passwd", "--format=tar"]
     options += [f"--customize-hook={hook}" for hook in hooks]
     in_memory = ("unshare", "--mount", "sh", "-ec", 'mount -t tmpfs none /var/tmp; TMPDIR=/var/tmp exec "$@"', "sh")
     new = BASE.with_suffix(".new")

@@ -18,6 +18,7 @@ import pytest
 from tests.deploy.containers.load import Load
 from tests.deploy.containers.podman import IMAGE, SOCKET, call, inspect, logs, podman
 from tests.deploy.containers.shell import MANUAL, Shell, check_node, commands, engine
+from tests.deploy.scraping import check_scraping
 from tests.harness.polling import until
 from tests.harness.soak import soak
 from tests.harness.type_errors import SIGN
@@ -159,5 +160,6 @@ def test_three_secured_hosts_lose_no_record_and_a_fourth_joins(shell: Shell, hos
 
     rolling = partial(replace, shell, f"logeion cluster upgrade --yes {by_ssh}")
     print(soak(load, [partial(crash, shell, CONTAINERS[0]), load.go_on, rolling, add_a_host]), "records are kept")
+    check_scraping(shell.folder, HOSTS)
     for node, host in enumerate(HOSTS, 1):
         assert {key.name for key in Path(home, host).rglob("*.key")} == {f"node-{node}.key", f"cluster-{node}.key"}
