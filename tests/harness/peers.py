@@ -205,6 +205,8 @@ ENVIRONMENTS = {
     "datadog-checks": "datadog-checks-base[deps]==38.5.0",
     "old-asgiref": "asgiref==3.8.1",  # the oldest that Django 5.2 allows
 }
+# The newest Python for which a client has a build, if Logeion does not support that one.
+OLDER_PYTHONS = {"bytewax": "3.12"}
 
 
 def fetch_environment(name: str) -> None:
@@ -212,7 +214,10 @@ def fetch_environment(name: str) -> None:
     stamp = venv / "fetched.txt"
     if stamp.exists() and stamp.read_text() == package:
         return
-    subprocess.run([sys.executable, "-m", "venv", "--clear", str(venv)], check=True)
+    python = Path(sys.executable)
+    if version := OLDER_PYTHONS.get(name):
+        fetch_program(f"python={version}", python := TOOLS / f"python-{version}/bin/python")
+    subprocess.run([python, "-m", "venv", "--clear", str(venv)], check=True)
     pip = [str(venv / "bin/python"), "-m", "pip", "--quiet", "--disable-pip-version-check"]
     subprocess.run([*pip, "install", *package.split()], check=True, stdin=subprocess.DEVNULL)
     stamp.write_text(package)
