@@ -14,7 +14,7 @@ from tests.harness.tools import ROOT, require_tool
 
 @pytest.mark.second_tier
 def test_a_failed_target_is_recorded_and_the_next_one_runs(tmp_path, monkeypatch):
-    require_tool("java", "apt-get install openjdk-17-jdk-headless")
+    require_tool("java", "install JDK 25")
     (tmp_path / "Makefile").write_text("upgrades:\n\tfalse\nrolling:\n\ttrue\n")
     monkeypatch.setattr(release, "ROOT", tmp_path)
     monkeypatch.setattr(results, "PUBLISHED", tmp_path)

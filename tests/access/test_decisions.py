@@ -60,7 +60,7 @@ def one_set(seed: int) -> list[tuple[str, int | None]]:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("sets", [1_000, pytest.param(10_000, marks=pytest.mark.release)])
 def test_decisions_and_filters_equal_kafkas(sets: int) -> None:
-    require_tool("javac", "install a JDK")
+    require_tool("javac", "install JDK 25")
     require_file(KAFKA_LIBS, "make tools")
     lines = [(seed, *line) for seed in range(sets) for line in one_set(seed)]
     text = "\n".join(line for _, line, _ in lines)

@@ -96,10 +96,14 @@ class Peer:
 Ready = Callable[[Peer, int], None]
 
 
-def kafka_version() -> str:
-    found = re.search(r"<kafka\.version>(.*?)<", KAFKA_POM.read_text())
+def pom_property(name: str) -> str:
+    found = re.search(rf"<{re.escape(name)}>(.*?)<", KAFKA_POM.read_text())
     assert found is not None
     return found.group(1)
+
+
+def kafka_version() -> str:
+    return pom_property("kafka.version")
 
 
 def fetch_jars(pom: Path, libs: Path, *options: str) -> None:
@@ -289,6 +293,7 @@ def java_program(name: str, *arguments: str, jvm: list[str] | None = None) -> li
         if not classes.exists():
             made = classes.with_suffix(".new")
             javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-proc:none", "-cp", class_path(libs)]
+            javac += ["--release", pom_property("maven.compiler.release")]
             subprocess.run([*javac, "-d", str(made), str(source)], check=True, timeout=120)
             made.rename(classes)
     return java(name, *arguments, jvm=jvm, classes=classes, libs=libs)

@@ -25,12 +25,12 @@ def need_kcat() -> None:
 
 
 def need_node() -> None:
-    require_tool("node", "apt-get install nodejs")
+    require_tool("node", "install Node.js 26")
     require_file(NODE_MODULES, "make tools")
 
 
 def need_java() -> None:
-    require_tool("javac", "apt-get install openjdk-17-jdk-headless")
+    require_tool("javac", "install JDK 25")
     require_file(KAFKA_LIBS, "make tools")
 
 

@@ -122,7 +122,7 @@ def test_partitions_take_turns_when_an_answer_has_no_room_for_all(client: WireCl
 
 
 def test_java_s_consumer_reads_on_in_its_session(client: WireClient, topic: str, bootstrap: str) -> None:
-    require_tool("java", "apt-get install openjdk-17-jdk-headless")
+    require_tool("java", "install JDK 25")
     require_file(KAFKA_LIBS, "make tools")
     level = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.FetchSessionHandler=debug"
     words = ["java", *QUICK_JVM, "-cp", f"{KAFKA_LIBS}/*", level, "org.apache.kafka.tools.consumer.ConsoleConsumer"]

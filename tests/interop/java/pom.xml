@@ -9,6 +9,8 @@
   <packaging>pom</packaging>
   <properties>
     <kafka.version>4.3.1</kafka.version>
+    <!-- For all programs in this folder, which tests/harness/peers.py compiles. -->
+    <maven.compiler.release>25</maven.compiler.release>
   </properties>
   <dependencies>
     <dependency>
@@ -27,7 +29,7 @@
       <version>${kafka.version}</version>
     </dependency>
     <dependency>
-      <!-- warnings and errors of the broker and the clients on standard error -->
+      <!-- warnings and errors of the broker and the clients on standard error; the version is that of Kafka's API -->
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
       <version>1.7.36</version>
