@@ -164,13 +164,13 @@ def test_a_throttled_move_takes_its_time_however_many_partitions_it_has(cluster:
     assert not [row for row in cluster.json("topic", "config", "heavy") if "throttled" in row["name"] and row["value"]]
 
 
-def test_a_moving_topic_with_one_replica_takes_records_only_with_a_minimum_of_one(cluster: Served) -> None:
+def test_a_moving_topic_with_one_replica_takes_records_whatever_its_minimum(cluster: Served) -> None:
     create(cluster, "single", [2], min_insync_replicas="2")
     send(cluster, "single", [b"x" * 10_000] * 400)
     cluster.ask("cluster", "reassign", "single", "--to", "3", "--throttle", "50kB/s")
-    until(lambda: "single-0 refuses writes" in cluster.attempt("cluster", "health").stdout, ELECTED_S, "a refusal")
-    cluster.ask("topic", "config", "single", "--set", "min.insync.replicas=1")
+    until(lambda: 3 in cluster.partition("single").replicas, ELECTED_S, "the move has begun")
     send(cluster, "single", [b"during the move"])
+    assert "refuses writes" not in cluster.attempt("cluster", "health").stdout
     assert cluster.partition("single").isr == (2,)
     cluster.ask("cluster", "reassign", "--unthrottle")
     until(lambda: cluster.partition("single").replicas == (3,), ELECTED_S, "the move has ended")
