@@ -205,7 +205,7 @@ ENVIRONMENTS = {
     "faststream": "faststream[kafka]==0.7.9",
     "quixstreams": "quixstreams==3.28.2",
     "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
-    "ddtrace": "ddtrace==4.18.1 opentelemetry-api==1.46.2",
+    "ddtrace": "ddtrace==4.18.1 opentelemetry-api==1.45.1",  # the API must fit the SDK of constraints.txt
     "datadog-checks": "datadog-checks-base[deps]==38.5.0",
     "old-asgiref": "asgiref==3.8.1",  # the oldest that Django 5.2 allows
 }

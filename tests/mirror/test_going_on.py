@@ -16,6 +16,7 @@ import logeion
 from logeion import Acl, TopicPartition
 from logeion.testing import Broker, broker
 from logeion.wire.apis import FindCoordinatorRequest
+from tests.harness.broker import reader_headers
 from tests.harness.command import run_logeion
 from tests.harness.in_process import run, values
 from tests.harness.polling import until
@@ -178,8 +179,9 @@ def test_health_shows_a_stopped_mirror(move: Move) -> None:
     for command, words in ((("mirror", "describe", move.name), "is stopped"), (("cluster", "health"), "(recreated)")):
         done = run_logeion(*command, *at)
         assert (done.returncode, words in done.stdout) == (10, True)
-    url = f"{move.new.details['nodes'][0]['console']}/api/overview"
-    overview = until(lambda: (found := httpx.get(url, timeout=WITHIN_S).json())["mirror_problems"] and found, WITHIN_S)
+    node = move.new.details["nodes"][0]
+    with httpx.Client(base_url=node["console"], headers=reader_headers(node), timeout=WITHIN_S) as http:
+        overview = until(lambda: (found := http.get("/api/overview").json())["mirror_problems"] and found, WITHIN_S)
     assert overview["healthy"] is False and "(recreated)" in overview["mirror_problems"][0]
 
 
