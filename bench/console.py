@@ -42,6 +42,7 @@ SETTINGS = {
     "listeners.more": json.dumps([{"protocol": "SASL_PLAINTEXT", "port": 0, "bind": ["127.0.0.1"]}]),
     "acls.enabled": "true",
     "acls.super_users": "User:ANONYMOUS",
+    "http.private": "false",  # the pages are also timed for a visitor without a login
 }
 WINDOW_S, PAINT_MAX_MS = 2, 1000
 USER = {"user": "reader", "password": "a password"}
