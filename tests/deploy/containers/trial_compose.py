@@ -97,7 +97,10 @@ def test_three_containers_lose_no_record_through_kills_and_a_rolling_replacement
         shell(f"docker compose kill node-{node}")
         load.go_on()
         assert not inspect(CONTAINERS[node - 1])["State"]["Running"]
-        shell(f"docker compose up -d; {HEALTH}")
+        before = [inspect(container)["Id"] for container in CONTAINERS]
+        # Podman 4.3 gives a network's name as its id. So a bare `up -d` would also replace the two running containers.
+        shell(f"docker compose up -d node-{node}; {HEALTH}")
+        assert [inspect(container)["Id"] for container in CONTAINERS] == before
 
     def replace_with_new_addresses() -> None:
         before = set(map(address, CONTAINERS))
