@@ -261,7 +261,9 @@ def test_the_installer_compiles_a_wheel_of_another_python_if_it_can(hosts: list[
     out, [host], [wheel] = shared / "foreign", hosts, shared.glob("wheels/logeion-*")
     run("generate", "ansible", "--insecure", *ADDRESSES[:3], "--out", out)
     (out / "node-1.toml").write_text(re.sub(r', "2@.*"', "", (out / "node-1.toml").read_text()))
-    plain = "plain (the compiled code is for another Python or processor)"
+    # Only the installer gets the wrong CC, so the node finds a compiler.
+    advice = "to save CPU, run `logeion compile` and restart the node"
+    plain = f"plain (the compiled code is for another Python or processor); {advice}"
     for cc, build in (("no-such-cc", plain), (os.environ.get("CC", ""), "compiled")):
         foreign = out / re.sub(r"cp3\d+", "cp399", wheel.name)
         with zipfile.ZipFile(wheel) as source, zipfile.ZipFile(foreign, "w") as target:

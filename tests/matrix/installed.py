@@ -98,6 +98,9 @@ def test_the_shell_runs_commands(broker: Broker) -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/metrics"])
-def test_the_admin_port_answers(broker: Broker, path: str) -> None:
-    with urllib.request.urlopen(f"http://{broker.admin}{path}", timeout=60) as answer:
+def test_the_admin_port_answers(files: Secrets, broker: Broker, path: str) -> None:
+    [token] = files.folder.rglob("read.token")
+    headers = {"Authorization": f"Bearer {token.read_text().strip()}"}
+    request = urllib.request.Request(f"http://{broker.admin}{path}", headers=headers)
+    with urllib.request.urlopen(request, timeout=60) as answer:
         assert b"logeion" in answer.read().lower()
