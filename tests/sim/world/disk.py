@@ -170,6 +170,7 @@ class ProcessFiles(MemoryFiles):
     kill_in: int | None = None
     counts_writes = True
     _released = False
+    _has_written_state = False
 
     def before_change(self, kind: str, path: str) -> None:
         """A judge may look here."""
@@ -194,6 +195,9 @@ class ProcessFiles(MemoryFiles):
         for broken, part in self.device.broken:
             if broken == kind and part in path and not (kind == "read" and path.endswith(_SHARED)):
                 self.device.has_failed |= kind == "sync"
+                if kind == "read" and path.endswith(_STATE) and self._has_written_state:
+                    # A log at rest reads this file before it writes it.
+                    self.device.unwritten.setdefault(path.removesuffix(_STATE), set()).add(self)
                 raise os_error(errno.EIO, path)
 
     def _torn_at(self, size: int) -> int:
@@ -221,6 +225,7 @@ class ProcessFiles(MemoryFiles):
         except OSError:
             self.device.unwritten.setdefault(directory, set()).add(self)
             raise
+        self._has_written_state = True
         self.device.watermarks[directory] = int.from_bytes(b"".join(buffers)[12:20], signed=True)
         if unable := self.device.unwritten.pop(directory, set()) - {self}:
             self.device.unwritten[directory] = unable
