@@ -31,6 +31,19 @@ SCRIPTS = {
     # ``Installed.run_shell`` carries out the request, and then removes it.
     "systemctl": 'echo "$*" > request.new; mv request.new request; while [ -e request ]; do sleep 0.05; done',
 }
+# The first release needs these names. conda-forge builds its Python without them, though the kernel has them.
+LINUX_CALLS = """
+import ctypes, os, signal
+
+def call(*arguments):
+    if (result := ctypes.CDLL(None, use_errno=True).syscall(*arguments)) < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+vars(os).setdefault("RWF_NOWAIT", 0)  # each read then counts as cached
+vars(os).setdefault("pidfd_open", lambda pid, flags=0: call(434, pid, flags))
+vars(signal).setdefault("pidfd_send_signal", lambda descriptor, number: call(424, descriptor, int(number), None, 0))
+"""
 
 
 def manual_steps(heading: str) -> list[str]:
@@ -101,7 +114,9 @@ class Installed(Served):
     def _create_host(self, node: int) -> None:
         environment = self.host(node) / "venv"
         venv.create(environment, symlinks=True)
-        (next(environment.glob("lib/*/site-packages")) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+        packages = next(environment.glob("lib/*/site-packages"))
+        (packages / "linux_calls.py").write_text(LINUX_CALLS)
+        (packages / "dependencies.pth").write_text(f"{sysconfig.get_path('purelib')}\nimport linux_calls\n")
         _write_script(environment / "bin/pip", f'exec "{environment}/bin/python" -m pip "$@"')
         self.put_wheel(node, self.first_wheel)
         self.run_shell(node, "venv/bin/pip install --no-deps --ignore-installed logeion-*.whl")
