@@ -36,6 +36,8 @@ SETTINGS = "[controller]\nrebalance_ms = 0\n"
 STALL_S = 60.0
 # The time in which the clients learn that a node is gone.
 AWAY_S = 3.0
+# kcat ends when it has lost a connection to each node, even to nodes that are back. It does so on Apache Kafka too.
+KCAT_KILLS_MAX = 2
 COMMANDS: dict[str, Callable[[], list[str]]] = {
     **{name: partial(list, [sys.executable, "-m", busy.__name__, name]) for name in busy.CLIENTS},
     "java": partial(java_program, "Busy"),
@@ -198,8 +200,13 @@ def main() -> None:
     parser.add_argument("--kills", type=int, default=6)
     parser.add_argument("--clients", nargs="+", choices=COMMANDS, default=list(COMMANDS))
     wanted = parser.parse_args()
-    with run_folder() as folder:
-        print("acknowledged and read:", run(folder, wanted.clients, wanted.kills))
+    runs = [(wanted.clients, min(wanted.kills, KCAT_KILLS_MAX))] if "kcat" in wanted.clients else []
+    others = [name for name in wanted.clients if name != "kcat"]
+    if others and (not runs or wanted.kills > KCAT_KILLS_MAX):
+        runs.append((others, wanted.kills))
+    for names, kills in runs:
+        with run_folder() as folder:
+            print(f"acknowledged and read in {kills} kills:", run(folder, names, kills))
 
 
 if __name__ == "__main__":
