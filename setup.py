@@ -8,6 +8,10 @@ from pathlib import Path
 from setuptools import find_packages, setup
 from setuptools.command.bdist_wheel import bdist_wheel
 
+# pip reads python_requires only after this file has run, and an older Python cannot parse the imports below.
+if sys.version_info < (3, 14):  # noqa: UP036
+    sys.exit(f"Logeion needs Python 3.14 or newer, but this is {sys.version.split()[0]}")
+
 sys.path.insert(0, str(Path(__file__).absolute().parent))
 
 from logeion import builds

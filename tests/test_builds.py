@@ -369,3 +369,9 @@ def test_a_build_fails_if_mypyc_reuses_freed_objects_in_another_way(tmp_path: Pa
     (tmp_path / "__native_a.c").write_text(source)
     with pytest.raises(builds.BuildError, match="freed objects"):
         translation.patch_c_files(tmp_path)
+
+
+def test_an_older_python_is_told_which_one_it_needs() -> None:
+    program = "import runpy, setuptools, sys; sys.version_info = (3, 13, 0); runpy.run_path('setup.py')"
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 1 and "Logeion needs Python 3.14 or newer" in done.stderr
