@@ -372,6 +372,8 @@ def test_a_build_fails_if_mypyc_reuses_freed_objects_in_another_way(tmp_path: Pa
 
 
 def test_an_older_python_is_told_which_one_it_needs() -> None:
-    program = "import runpy, setuptools, sys; sys.version_info = (3, 13, 0); runpy.run_path('setup.py')"
+    program = (
+        "import runpy, setuptools.command.bdist_wheel, sys; sys.version_info = (3, 13, 0); runpy.run_path('setup.py')"
+    )
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, timeout=60)
     assert done.returncode == 1 and "Logeion needs Python 3.14 or newer" in done.stderr
