@@ -13,7 +13,6 @@ import os
 import signal
 import sys
 import threading
-import traceback
 from collections.abc import Callable
 from typing import Any, NoReturn
 
@@ -63,8 +62,7 @@ def _end_process() -> None:
     if is_alone and not _is_child_of_multiprocessing() and _die_after_interpreter():
         return
     try:
-        if _owns_exit_handlers():
-            atexit._run_exitfuncs()
+        atexit._run_exitfuncs()  # a worker of multiprocessing has only its own
         _flush_files()
     finally:
         die_now()
@@ -83,14 +81,6 @@ def _shut_down_pools() -> None:
 def _is_child_of_multiprocessing() -> bool:
     process = sys.modules.get("multiprocessing.process")
     return process is not None and process.parent_process() is not None
-
-
-def _owns_exit_handlers() -> bool:
-    """A forked worker has its parent's, unless this version of ``multiprocessing`` has replaced them."""
-    for frame, _ in traceback.walk_stack(sys._getframe()):
-        if frame.f_globals.get("__name__") in ("multiprocessing.popen_fork", "multiprocessing.forkserver"):
-            return "atexit" in frame.f_globals
-    return True
 
 
 def _die_after_interpreter() -> bool:
