@@ -18,10 +18,10 @@ import sys
 if __name__ == "client":
     raise ImportError("import logeion.client: a second copy of every class would be loaded under the name client")
 
-from .admin.admin import Admin as Admin
 from .aio.connecting import Client as Client
 from .aio.connecting import connect as connect
 from .consumer.consumer import Consumer as Consumer
+from .letters.admin import Admin as Admin
 from .net.cluster import Cluster as Cluster
 from .positions import Start as Start
 from .positions import TopicPartition as TopicPartition

@@ -8,13 +8,12 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Protocol, Unpack, cast
+from typing import Any, Protocol, Self, Unpack, cast
 
 import msgspec
 
 from logeion.wire import apis, errors
 from logeion.wire.fields import Struct
-from logeion.wire.letter_topics import default_dead_letter_topic
 
 from ..arguments import with_argument_checks
 from ..net.addresses import Address
@@ -25,11 +24,8 @@ from ..settings import ClientSettings, validate_settings
 from ..topics import TopicName, topic_name_of
 from .access import Access
 from .controller import REQUEST
-from .letter_sources import UNKNOWN_REQUEST, describe_letter_source, is_before_first_letter
-from .letters import DeadLetter, newest_dead_letters
 from .mirrors import Mirrors
 from .queues import DEAD_LETTER_TOPIC, Queues
-from .redrive import Redrive, Redriven
 from .topic_differences import compare_counts, compare_settings
 from .transactions import Transactions
 
@@ -111,11 +107,11 @@ class Admin(Queues, Access, Transactions, Mirrors):
         super().__init__(cluster)
 
     @classmethod
-    def of(cls, cluster: Cluster) -> Admin:
+    def of(cls, cluster: Cluster) -> Self:
         """Internal: an admin client on a shared connection."""
         return cls(cluster)
 
-    async def __aenter__(self) -> Admin:
+    async def __aenter__(self) -> Self:
         if self._owns_cluster:
             await self._cluster.start()
         return self
@@ -295,52 +291,6 @@ class Admin(Queues, Access, Transactions, Mirrors):
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         await self._alter_configs(GROUP_RESOURCE, name, set_values, unset, f"queue {name!r}")
 
-    async def dead_letters(self, name: str, *, limit: int = 100, source: TopicName | None = None) -> list[DeadLetter]:
-        """The newest dead letters of a queue, a group or a processor, the newest first. Raises ConfigError.
-
-        ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
-        of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
-        A group or a queue whose ``dlq.<name>`` is not made yet has none.
-        """
-        if limit < 1:
-            raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
-        topic = await find_letters_topic(self, name) if source is None else topic_name_of(source)
-        letters = await describe_letter_source(self, name, topic, to_list=True)
-        return await newest_dead_letters(self._cluster, letters, limit)
-
-    async def redrive(
-        self,
-        name: str,
-        *,
-        source: TopicName | None = None,
-        to: TopicName | None = None,
-        limit: int | None = None,
-        dry_run: bool = False,
-    ) -> Redriven:
-        """Sends the new dead letters of a queue, a group or a processor back, or ``to`` another topic.
-
-        Every other group of these topics gets the records a second time. Unlike the command, this call does not check
-        for other groups or for a compacted topic. ``dry_run`` only counts the letters. ``source`` is the letters'
-        topic, as for ``dead_letters``. Raises ConfigError.
-
-        Each record goes to the end of its key's partition, with the current time and the header
-        ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
-
-        A name has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
-        ``group.min.session.timeout.ms`` is above that. If the topic refuses a record, the redrive stops there, and the
-        error says how to skip it. After such a stop or an interruption, up to 500 records may be sent twice.
-        """
-        to = None if to is None else topic_name_of(to)
-        topic = await find_letters_topic(self, name) if source is None else topic_name_of(source)
-        letters = await describe_letter_source(self, name, topic)
-        return await Redrive(self._cluster, letters, to).run(limit, dry_run=dry_run)
-
-    async def redrive_queue(
-        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
-    ) -> Redriven:
-        """The same as ``redrive``."""
-        return await self.redrive(name, to=to, limit=limit, dry_run=dry_run)
-
     # The requests about topics and settings
 
     async def _alter_configs(
@@ -453,25 +403,3 @@ def _raise_if_error(answer: object, about: str) -> None:
         kind: type[errors.KafkaError] = errors.for_code(entry.error_code)
         message = entry.error_message or (kind.__doc__ or "").strip()
         raise kind(message if about.partition(" ")[2] in message else f"{about}: {message}")
-
-
-async def find_letters_topic(admin: Admin, name: str) -> str:
-    """The topic that the queue's setting names; else the default one, if it exists or may come. Raises ConfigError."""
-    topic, told = default_dead_letter_topic(name), None
-    with contextlib.suppress(*UNKNOWN_REQUEST):
-        for setting in await admin.queue_configs(name):
-            if setting.name == DEAD_LETTER_TOPIC:
-                told = setting.value
-                if told and (setting.source == "group" or told != topic):
-                    return told
-    # A queue whose setting is empty drops its dead jobs, so its topic will never come.
-    if await is_before_first_letter(admin, name, topic, or_queue=bool(told)):
-        return topic
-    try:
-        await admin.topic(topic)
-    except errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError:
-        raise errors.ConfigError(
-            f"{name!r} keeps no dead letters in {topic!r}, or this user may not see that topic. "
-            "If a program names another topic for them, give it (--from TOPIC, or source=)"
-        ) from None
-    return topic

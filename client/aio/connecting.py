@@ -7,11 +7,11 @@ from typing import Any, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
-from ..admin.admin import Admin
 from ..arguments import with_argument_checks
 from ..consumer.closing import run_to_completion
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
+from ..letters.admin import Admin
 from ..net.cluster import Cluster
 from ..profiles import merge_with_profile
 from ..settings import (

@@ -8,12 +8,12 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import clock
-from ..consumer.dispatcher import OnEnd, enter_handler, log
 from ..consumer.life import CANCELLED_S
-from ..consumer.mailboxes import Entry
-from ..handler_context import HandlerContexts, own_app_context
-from ..queues.django_connections import AsyncDjangoScope
-from ..queues.handlers import check_handler_result
+from ..handlers.checks import check_handler_result
+from ..handlers.context import HandlerContexts, own_app_context
+from ..handlers.dispatcher import OnEnd, enter_handler, log
+from ..handlers.django_connections import AsyncDjangoScope
+from ..handlers.mailboxes import Entry
 
 # A plain function that takes this long blocks the loop. A warning follows once such calls have taken ``WARN_S`` in all.
 BLOCKS_S, WARN_S = 0.005, 1.0

@@ -16,20 +16,21 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, telemetry
 from ..arguments import with_argument_checks
 from ..consumer.closing import Closing
-from ..dead_letters import LetterWriter
 from ..errors import ClosedError, LockLostError
 from ..forks import warn_close_after_fork
-from ..handler_context import HandlerContexts
+from ..handlers.checks import check_handler, check_handler_result
+from ..handlers.context import HandlerContexts
+from ..handlers.django_connections import AsyncDjangoScope
+from ..letters.reasons import acknowledgement_reason
+from ..letters.writer import LetterWriter
 from ..net.cluster import Cluster
-from ..queues.django_connections import AsyncDjangoScope
+from ..queues.attempts import guard_job_attempt, log_failed_jobs
 from ..queues.ending import Ending
 from ..queues.failed_jobs import FailedJobs
-from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt, log_failed_jobs
 from ..queues.job_sends import QueueSends
 from ..queues.jobs import Home, Job, Run
 from ..queues.locks import Lock
 from ..queues.member import log
-from ..queues.reasons import acknowledgement_reason
 from ..queues.worker import Worker
 from ..registry.readers import Readers, SchemaNeededError
 from ..stop_signals import LoopSource, StoppableLoop, on_loop, stop_task_on_sigterm

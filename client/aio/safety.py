@@ -9,9 +9,9 @@ from typing import Any
 from logeion.wire.errors import ConfigError
 from logeion.wire.letter_topics import default_dead_letter_topic
 
-from ..consumer.retrier import Letters, Safety
-from ..consumer.retries import RetryPolicy
 from ..consumer.unused_options import RETRY_OPTIONS
+from ..handlers.retrier import Letters, Safety
+from ..handlers.retries import RetryPolicy
 
 
 def parse_safety(settings: Mapping[str, Any], topics: Mapping[str, object], letters: Letters) -> Safety | None:

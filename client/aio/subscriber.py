@@ -26,7 +26,6 @@ from ..consumer import starts
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.controls import Controls
-from ..consumer.dispatcher import Dispatcher, Handlers, log
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.groupless import Groupless
 from ..consumer.handout import Ends, Gathered, Handout, refused_during_run
@@ -38,15 +37,16 @@ from ..consumer.spans import HandedSpans, TracedLoop
 from ..consumer.tasks import cancel_and_wait, start_unlogged_task
 from ..consumer.unfinished import Unfinished
 from ..consumer.unused_options import UnusedOptions
-from ..dead_letters import LetterWriter
 from ..errors import ArgumentError, ClosedError
 from ..forks import warn_close_after_fork
+from ..handlers.checks import check_handler
+from ..handlers.dispatcher import Dispatcher, Handlers, log
+from ..letters.writer import LetterWriter
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..net.retries import retry_advice
 from ..positions import Position, TopicPartition
 from ..producer.transaction_offsets import TransactionSource
-from ..queues.handlers import check_handler
 from ..registry.readers import Readers
 from ..settings import ConsumerSettings, FetchSettings, validate_settings
 from ..stop_signals import StoppableLoop, stop_task_on_sigterm

@@ -11,11 +11,8 @@ from logeion.wire.mirrors import MirrorDefinition, MirrorDescription, PromotionR
 from ..acls import Acl, AclFilter
 from ..admin.access import MECHANISMS, Quota, User
 from ..admin.admin import SETTINGS_BY_NAME, ClusterInfo, Configs, ConfigValue
-from ..admin.admin import Admin as Core
 from ..admin.groups import GroupInfo, GroupListing
-from ..admin.letters import DeadLetter
 from ..admin.queues import Backlog
-from ..admin.redrive import Redriven
 from ..admin.transaction_info import (
     HANGING_AFTER_S,
     HangingTransaction,
@@ -23,6 +20,9 @@ from ..admin.transaction_info import (
     TransactionInfo,
     TransactionListing,
 )
+from ..letters.admin import Admin as Core
+from ..letters.listing import DeadLetter
+from ..letters.redrive import Redriven
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..positions import TopicPartition
@@ -72,6 +72,45 @@ class Admin:
             self._end(self._own_cluster.close())
 
     # `make blocking-admin` generates the rest of this file from the asyncio Admin.
+
+    def dead_letters(self, name: str, *, limit: int = 100, source: TopicName | None = None) -> list[DeadLetter]:
+        """The newest dead letters of a queue, a group or a processor, the newest first. Raises ConfigError.
+
+        ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
+        of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
+        A group or a queue whose ``dlq.<name>`` is not made yet has none.
+        """
+        return self._run(self._core.dead_letters(name, limit=limit, source=source))
+
+    def redrive(
+        self,
+        name: str,
+        *,
+        source: TopicName | None = None,
+        to: TopicName | None = None,
+        limit: int | None = None,
+        dry_run: bool = False,
+    ) -> Redriven:
+        """Sends the new dead letters of a queue, a group or a processor back, or ``to`` another topic.
+
+        Every other group of these topics gets the records a second time. Unlike the command, this call does not check
+        for other groups or for a compacted topic. ``dry_run`` only counts the letters. ``source`` is the letters'
+        topic, as for ``dead_letters``. Raises ConfigError.
+
+        Each record goes to the end of its key's partition, with the current time and the header
+        ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
+
+        A name has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
+        ``group.min.session.timeout.ms`` is above that. If the topic refuses a record, the redrive stops there, and the
+        error says how to skip it. After such a stop or an interruption, up to 500 records may be sent twice.
+        """
+        return self._run(self._core.redrive(name, source=source, to=to, limit=limit, dry_run=dry_run))
+
+    def redrive_queue(
+        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
+    ) -> Redriven:
+        """The same as ``redrive``."""
+        return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
 
     def create_topic(
         self,
@@ -149,45 +188,6 @@ class Admin:
     def alter_queue(self, name: str, *, set_values: Configs | None = None, unset: Iterable[str] = ()) -> None:
         """Sets some settings of a queue, which need not exist yet, and resets others. Raises InvalidConfigError."""
         self._run(self._core.alter_queue(name, set_values=set_values, unset=unset))
-
-    def dead_letters(self, name: str, *, limit: int = 100, source: TopicName | None = None) -> list[DeadLetter]:
-        """The newest dead letters of a queue, a group or a processor, the newest first. Raises ConfigError.
-
-        ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
-        of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
-        A group or a queue whose ``dlq.<name>`` is not made yet has none.
-        """
-        return self._run(self._core.dead_letters(name, limit=limit, source=source))
-
-    def redrive(
-        self,
-        name: str,
-        *,
-        source: TopicName | None = None,
-        to: TopicName | None = None,
-        limit: int | None = None,
-        dry_run: bool = False,
-    ) -> Redriven:
-        """Sends the new dead letters of a queue, a group or a processor back, or ``to`` another topic.
-
-        Every other group of these topics gets the records a second time. Unlike the command, this call does not check
-        for other groups or for a compacted topic. ``dry_run`` only counts the letters. ``source`` is the letters'
-        topic, as for ``dead_letters``. Raises ConfigError.
-
-        Each record goes to the end of its key's partition, with the current time and the header
-        ``logeion.redrive.group``. What a dead letter lacks is read from the original record.
-
-        A name has one redrive at a time. A killed redrive blocks the next for 10 seconds, or longer if the brokers'
-        ``group.min.session.timeout.ms`` is above that. If the topic refuses a record, the redrive stops there, and the
-        error says how to skip it. After such a stop or an interruption, up to 500 records may be sent twice.
-        """
-        return self._run(self._core.redrive(name, source=source, to=to, limit=limit, dry_run=dry_run))
-
-    def redrive_queue(
-        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
-    ) -> Redriven:
-        """The same as ``redrive``."""
-        return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
 
     def queues(self) -> list[GroupListing]:
         """The queues (share groups) of all brokers, sorted by name."""

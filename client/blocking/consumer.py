@@ -13,16 +13,16 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, check_callbacks, to_topic_objects
 from ..arguments import coerce_argument, with_argument_checks
-from ..consumer.dispatcher import SHORT_DRAIN_S
 from ..consumer.forgotten import Collectable, Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
 from ..consumer.tasks import await_shielded, start_unlogged_task
 from ..errors import ClosedError
+from ..handlers.checks import check_handler
+from ..handlers.dispatcher import SHORT_DRAIN_S
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
-from ..queues.handlers import check_handler
 from ..settings import StandaloneConsumerSettings, reject_settings_dict, validate_settings
 from ..stop_signals import stop_on_sigterm
 from ..topics import Record, Topic

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import clock
-from ..consumer.dispatcher import OnEnd, enter_handler, log
-from ..consumer.mailboxes import Entry
-from ..handler_context import HandlerContexts, own_app_context
-from ..queues.django_connections import DjangoScope, close_all_connections
-from ..queues.handlers import check_handler_result
+from ..handlers.checks import check_handler_result
+from ..handlers.context import HandlerContexts, own_app_context
+from ..handlers.dispatcher import OnEnd, enter_handler, log
+from ..handlers.django_connections import DjangoScope, close_all_connections
+from ..handlers.mailboxes import Entry
 
 # How long the end of ``run`` waits for idle threads to close their connections.
 JOIN_S = 5.0

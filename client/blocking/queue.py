@@ -8,9 +8,10 @@ from typing import Any
 from .. import crashes
 from ..aio.queue import Queue as Core
 from ..arguments import with_argument_checks
+from ..handlers.checks import check_handler, check_handler_result
+from ..handlers.django_connections import DjangoScope
 from ..net.cluster import Cluster
-from ..queues.django_connections import DjangoScope
-from ..queues.handlers import check_handler, check_handler_result, guard_job_attempt, log_failed_jobs
+from ..queues.attempts import guard_job_attempt, log_failed_jobs
 from ..queues.jobs import Job
 from ..stop_signals import LoopSource, StoppableLoop, stop_on_sigterm
 from .background import Background, log, register_open_client, unregister_client

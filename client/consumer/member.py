@@ -40,9 +40,9 @@ from .classic_membership import ClassicMembership
 from .commits import MemberCommits
 from .consumer import Consumer
 from .consumer_membership import ConsumerMembership
-from .dispatcher import Dispatcher
 from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
 from .life import Event, Life, State
+from .running import Running
 from .starts import Starts
 from .tasks import await_shielded, cancel_and_wait, start_unlogged_task
 
@@ -97,7 +97,7 @@ class Member(abc.ABC):
         self.leave_reason: str = ""  # for the coordinator's log, unless the program closes the consumer
         self.is_forgotten: bool = False  # its consumer was garbage collected
         self.on_start: Callable[[Member], None] = lambda member: None
-        self.dispatcher: Dispatcher | None = None  # during ``run``
+        self.dispatcher: Running | None = None  # during ``run``
         self._purpose = cluster.own_purpose("member")
         self._commit_purpose = cluster.own_purpose("commit")  # a commit must not wait behind a join
         self._offsets = GroupOffsets(cluster)
@@ -217,7 +217,7 @@ class Member(abc.ABC):
                 self.life.on_poll_returned(clock.now())
 
     @contextlib.contextmanager
-    def while_running(self, dispatcher: Dispatcher) -> Iterator[None]:
+    def while_running(self, dispatcher: Running) -> Iterator[None]:
         """A block that counts as one long poll. The dispatcher limits each handler, and drains revoked partitions."""
         with self.while_polling():
             self.dispatcher = dispatcher
@@ -309,8 +309,8 @@ class Member(abc.ABC):
         Raises KafkaError, and with ``is_step`` what ``Unfinished.limit_commit`` raises. If a handler of ``run`` is the
         caller, its own record follows in an automatic commit.
         """
-        if self.dispatcher is not None and (entry := self.dispatcher.calling_entry) is not None:
-            entry.window.progress.ask_for_commit(entry.offset + 1)
+        if self.dispatcher is not None:
+            self.dispatcher.on_commit_called()
         wait_s = self._cluster.deadline_s if is_step else SENDS_S
         await self.commits.commit_finished_records(None, ends, wait_s=wait_s, is_step=is_step)
 

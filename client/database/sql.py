@@ -18,7 +18,7 @@ from logeion.wire.errors import ConfigError
 
 from .. import clock
 from ..errors import ArgumentError, ClientError
-from ..queues.django_connections import release_connections
+from ..handlers.django_connections import release_connections
 from .failures import database_error_codes, is_temporary
 
 # The dialect by the name of a driver's package, of Django's vendor, or of SQLAlchemy's dialect.

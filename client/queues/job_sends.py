@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 
-from ..consumer.failure_log import FailureLog
 from ..errors import ClosedError
+from ..handlers.failure_log import FailureLog
 from ..work import Hold, LoopWork, Send, Sender, Work
 from .failed_jobs import FailedJobs
 from .locks import Lock

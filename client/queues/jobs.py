@@ -13,6 +13,7 @@ from .. import clock, telemetry
 from ..arguments import with_argument_checks
 from ..errors import ClientError, RejectError
 from ..forks import not_picklable_error, used_after_fork_error
+from ..letters.reasons import acknowledgement_reason
 from ..net.cluster import Cluster
 from ..topics import Record
 from ..work import Work, works
@@ -20,7 +21,6 @@ from .job_sends import QueueSends, when_all_sent
 from .locks import Lock
 from .machine import DONE
 from .member import log
-from .reasons import acknowledgement_reason
 from .worker import Worker
 
 # Runs a coroutine in the client's loop, and waits for at most the given seconds.

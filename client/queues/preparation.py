@@ -10,13 +10,13 @@ from logeion.wire import errors
 
 from ..admin.admin import Admin
 from ..admin.places import Place, resolve_target_offsets
-from ..admin.queue_setup import QueueSetup, has_safe_queue_defaults
 from ..admin.queues import AUTO_OFFSET_RESET
 from ..errors import said
 from ..net.cluster import Cluster
 from ..permissions import name_permission_on_denial
 from ..positions import TopicPartition
 from .member import log
+from .setup import QueueSetup, has_safe_queue_defaults
 
 _DENIED = (errors.GroupAuthorizationFailedError, errors.TopicAuthorizationFailedError, errors.PolicyViolationError)
 

@@ -148,7 +148,7 @@ class Api:
         facts = {
             "Module": [kind.__module__] * imported,
             "Base": [base.__name__ for base in bases[1:] if base in self.links][:1]
-            or [text for text in map(ast.unparse, node.bases) if text.partition("[")[0] not in private],
+            or [text for text in map(ast.unparse, node.bases) if text.partition("[")[0].split(".")[-1] not in private],
             "Type parameters": [parameter.name for parameter in node.type_params],
             "Members": list(getattr(kind, "__members__", ())),
             "Supports": [syntax for method, syntax in SYNTAX.items() if method in methods],

@@ -12,7 +12,7 @@ import msgspec
 from logeion.client import telemetry
 from logeion.client.address_secrets import remove_address_secrets
 from logeion.client.errors import said
-from logeion.client.letter_headers import ERROR_TEXT_MAX, Death, iter_letter_forms
+from logeion.client.letters.headers import ERROR_TEXT_MAX, Death, iter_letter_forms
 from logeion.client.positions import TopicPartition
 from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.client.topics import DecodeError

@@ -14,9 +14,9 @@ from logeion import Acl, TopicPartition
 from logeion.actors import messages as m
 from logeion.actors.gateway.groups import hidden_readers
 from logeion.actors.runtime.cluster.permissions import TOPIC
-from logeion.client.admin import redrive_harms
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.letter_sources import LetterSource
+from logeion.client.letters import redrive_harms
+from logeion.client.letters.sources import LetterSource
 from tests.cli.test_usage import run
 from tests.client.queues import PATIENCE_S, jobs, next_job
 from tests.client.transactions import committed

@@ -25,8 +25,8 @@ from logeion.cli.records.csv_table import CsvTable
 from logeion.cli.records.items import Form
 from logeion.cli.records.publishing import Publishing
 from logeion.cli.records.record_json import Item
-from logeion.client.admin.letter_sources import LetterSource
-from logeion.client.admin.redrive_harms import find_redrive_side_effects
+from logeion.client.letters.redrive_harms import find_redrive_side_effects
+from logeion.client.letters.sources import LetterSource
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.transaction_sender import TransactionSender
 from logeion.csv import Options

@@ -11,8 +11,8 @@ import pytest
 
 import logeion
 from logeion import Topic, TopicPartition, streams
-from logeion.client import dead_letters
-from logeion.client.admin.redrive import Redriven
+from logeion.client.letters import writer as letter_writer
+from logeion.client.letters.redrive import Redriven
 from logeion.client.partitioner import by_murmur2
 from logeion.wire.letter_topics import LETTERS_KEPT_MS
 from tests.cli.test_usage import run
@@ -155,7 +155,7 @@ def test_a_topic_of_letters_that_is_deleted_under_a_service_is_created_again(cli
         send(client, name, value, partition=0)
         until(lambda: sum(client.admin.group_offsets(name).values()) == count, PATIENCE_S)
 
-    monkeypatch.setattr(dead_letters, "KNOWN_S", 0.0)
+    monkeypatch.setattr(letter_writer, "KNOWN_S", 0.0)
     with (
         ThreadPoolExecutor() as pool,
         client.consume(name, group=name, auto_commit_interval_ms=100) as records,

@@ -14,11 +14,11 @@ import pytest
 from logeion import Client, ClientError, Topic, TopicPartition, aio, connect, errors
 from logeion.client.admin import group_lock
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.letter_sources import LetterSource
-from logeion.client.admin.redrive import Redrive
-from logeion.client.admin.redrive_harms import warn_of_expired_position
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import Scan
+from logeion.client.letters.redrive import Redrive
+from logeion.client.letters.redrive_harms import warn_of_expired_position
+from logeion.client.letters.sources import LetterSource
 from tests.cli.commands import as_json, logeion
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_job, records, wait_until_finished

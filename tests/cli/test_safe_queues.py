@@ -16,10 +16,10 @@ import pytest
 
 import logeion
 import logeion.aio
-from logeion.client.admin import queue_setup
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.queue_setup import RETRY_DELAY
 from logeion.client.queues import preparation
+from logeion.client.queues import setup as queue_setup
+from logeion.client.queues.setup import RETRY_DELAY
 from logeion.wire import apis
 from logeion.wire.letter_topics import TAKES_LETTERS, default_dead_letter_topic
 from tests.client.brokers import some_broker

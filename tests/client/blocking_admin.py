@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from logeion.client.admin.admin import Admin
+from logeion.client.letters.admin import Admin
 
 FILE = Path(__file__).parents[2] / "client/blocking/admin.py"
 MARKER = "    # `make blocking-admin` generates the rest of this file from the asyncio Admin.\n"

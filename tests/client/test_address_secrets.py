@@ -11,8 +11,8 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from logeion.client.address_secrets import remove_address_secrets
-from logeion.client.consumer.failure_log import TEXT_MAX, FailureLog
-from logeion.client.queues.reasons import acknowledgement_reason
+from logeion.client.handlers.failure_log import TEXT_MAX, FailureLog
+from logeion.client.letters.reasons import acknowledgement_reason
 
 ADDRESS = "https://shop:SECRET@prices.example/cup?key=SECRET"
 

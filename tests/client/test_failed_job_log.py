@@ -8,8 +8,8 @@ import threading
 import pytest
 
 import logeion
-from logeion.client.consumer import failure_log
-from logeion.client.queues import handlers
+from logeion.client.handlers import failure_log
+from logeion.client.queues import attempts
 from tests.client.queues import PATIENCE_S, jobs
 from tests.harness.polling import until
 
@@ -18,7 +18,7 @@ def test_each_bug_gets_a_traceback_and_the_count_comes_without_a_further_failure
     bootstrap: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failure_log, "PERIOD_S", 3600.0)
-    monkeypatch.setattr(handlers, "COUNT_CHECK_S", 0.01)
+    monkeypatch.setattr(attempts, "COUNT_CHECK_S", 0.01)
     has_had_all = threading.Event()
 
     def parse(job: logeion.Job[bytes, bytes]) -> None:

@@ -12,7 +12,7 @@ import threading
 import pytest
 
 import logeion
-from logeion.client.handler_context import HandlerContexts
+from logeion.client.handlers.context import HandlerContexts
 from tests.client.one_thread_objects import COUNT
 from tests.client.queues import jobs
 from tests.harness.tools import ROOT, TOOLS, require_file

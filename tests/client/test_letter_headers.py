@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from logeion import TopicPartition
 from logeion.cli.records.record_json import parse_record_line
-from logeion.client.letter_headers import CLIENT_PREFIX, QUEUE_PREFIX, Death, iter_letter_forms, parse_origin
+from logeion.client.letters.headers import CLIENT_PREFIX, QUEUE_PREFIX, Death, iter_letter_forms, parse_origin
 from logeion.wire.records import Record
 
 NAMES = [

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from logeion.client.consumer.mailboxes import RECORD_BYTES, STEP_RECORDS, WINDOW_RECORDS, Entry, Mailboxes
+from logeion.client.handlers.mailboxes import RECORD_BYTES, STEP_RECORDS, WINDOW_RECORDS, Entry, Mailboxes
 from logeion.client.positions import TopicPartition
 from logeion.client.progress import ReadProgress
 from logeion.wire.records import Record

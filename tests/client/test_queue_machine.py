@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.client.admin.letter_sources import LetterSource
-from logeion.client.admin.redrive import parse_dead_letter, record_to_resend
 from logeion.client.errors import ConnectionLostError
+from logeion.client.letters.redrive import parse_dead_letter, record_to_resend
+from logeion.client.letters.sources import LetterSource
 from logeion.client.queues.locks import Lock, LockReader, QueuePartition
 from logeion.client.queues.machine import BURST_S, LEFT_S, OVERDUE_S, WorkerMachine
 from logeion.client.queues.session import Flight

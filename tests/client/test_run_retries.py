@@ -10,10 +10,10 @@ import pytest
 
 from logeion.client import clock, telemetry
 from logeion.client.aio import safety, subscriber
-from logeion.client.consumer import mailboxes
-from logeion.client.consumer.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
-from logeion.client.consumer.mailboxes import WINDOW_RECORDS
 from logeion.client.errors import DeadlineError, RejectError
+from logeion.client.handlers import mailboxes
+from logeion.client.handlers.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
+from logeion.client.handlers.mailboxes import WINDOW_RECORDS
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire.errors import ConfigError, RebalanceInProgressError
 from tests.client.fakes import HEARTBEAT

@@ -19,8 +19,8 @@ import pytest
 from logeion.client import clock, instance, telemetry
 from logeion.client.aio import handler_tasks, subscriber
 from logeion.client.aio.subscriber import Subscriber, transaction_source_for
-from logeion.client.consumer.mailboxes import WINDOW_RECORDS
 from logeion.client.errors import ArgumentError, DeadlineError
+from logeion.client.handlers.mailboxes import WINDOW_RECORDS
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic, raw_topic
 from logeion.wire import apis

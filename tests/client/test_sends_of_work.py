@@ -17,7 +17,9 @@ import logeion
 import logeion.aio
 import logeion.testing
 from logeion.client.aio.subscriber import Subscriber, to_topic_objects
-from logeion.client.consumer import dispatcher, handler_sends, member
+from logeion.client.consumer import member
+from logeion.client.handlers import dispatcher
+from logeion.client.handlers import sends as handler_sends
 from logeion.client.queues import job_sends
 from logeion.compat.kafka import KafkaConsumer, KafkaProducer
 from logeion.errors import MessageTooLargeError

@@ -13,8 +13,8 @@ import pytest
 from logeion import builds
 from logeion.client import answers, partitioner
 from logeion.client.blocking import background
+from logeion.client.handlers.django_connections import DjangoScope
 from logeion.client.producer import record_bytes
-from logeion.client.queues.django_connections import DjangoScope
 
 IMPORTED_TWICE = """
 import asyncio, sys

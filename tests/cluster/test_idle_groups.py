@@ -10,7 +10,7 @@ import pytest
 
 from logeion import TopicPartition, connect
 from logeion.cli.admin.idle_groups import delete_if_idle
-from logeion.client.admin.redrive import progress_group_id
+from logeion.client.letters.redrive import progress_group_id
 from logeion.client.net.cluster import Cluster
 from logeion.testing import broker
 from logeion.wire import apis

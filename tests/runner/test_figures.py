@@ -43,7 +43,7 @@ streams.run(processor)
 # Its first record is rejected, and its second meets an outage.
 WAITS = """
 import logeion
-from logeion.client.consumer import retrier
+from logeion.client.handlers import retrier
 retrier.OUTAGE_S = 1.0
 def handle(record):
     raise ConnectionError if record.offset else logeion.RejectError

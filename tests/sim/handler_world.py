@@ -24,8 +24,8 @@ from unittest import mock
 
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber, to_topic_objects
-from logeion.client.consumer import mailboxes
 from logeion.client.errors import ClosedError, DeadlineError
+from logeion.client.handlers import mailboxes
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire.errors import LogeionError

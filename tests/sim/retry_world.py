@@ -24,8 +24,8 @@ from unittest import mock
 
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber, to_topic_objects
-from logeion.client.consumer import mailboxes
 from logeion.client.errors import DeadlineError, RejectError
+from logeion.client.handlers import mailboxes
 from logeion.client.positions import TopicPartition
 from logeion.wire.records import Record, build_batch
 from tests.sim import consumer_world

@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from logeion.client.consumer import dispatcher, mailboxes
-from logeion.client.consumer.dispatcher import Dispatcher
-from logeion.client.consumer.handler_sends import HandlerSends
-from logeion.client.consumer.mailboxes import Mailboxes
-from logeion.client.consumer.retries import Retries
+from logeion.client.handlers import dispatcher, mailboxes
+from logeion.client.handlers.dispatcher import Dispatcher
+from logeion.client.handlers.mailboxes import Mailboxes
+from logeion.client.handlers.retries import Retries
+from logeion.client.handlers.sends import HandlerSends
 from logeion.client.work import Work
 from tests.sim import retry_world
 from tests.sim.handler_world import run_seed

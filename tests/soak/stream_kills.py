@@ -22,7 +22,7 @@ import confluent_kafka
 import msgspec
 
 import logeion
-from logeion.client.letter_headers import CLIENT_PREFIX
+from logeion.client.letters.headers import CLIENT_PREFIX
 from logeion.client.partitioner import by_murmur2
 from logeion.streams.state.store import Store
 from tests.harness.cluster import Cluster, running_cluster

@@ -12,7 +12,7 @@ import pytest
 
 import logeion
 from logeion import Acl, Topic, streams
-from logeion.client.letter_headers import parse_origin
+from logeion.client.letters.headers import parse_origin
 from logeion.streams import DAY, HOUR, SECOND, Driver, Hopping, Processor, Session, Tumbling
 from logeion.streams.cluster import late_letters
 from logeion.testing.secured import secured_broker

@@ -8,10 +8,10 @@ from msgspec import Meta
 
 from logeion.admin_api.access import Need
 from logeion.client.admin.admin import Admin
-from logeion.client.admin.letter_sources import describe_letter_source
-from logeion.client.admin.letters import DeadLetter, newest_dead_letters
-from logeion.client.admin.redrive import Redrive, Redriven, progress_group_id
-from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
+from logeion.client.letters.listing import DeadLetter, newest_dead_letters
+from logeion.client.letters.redrive import Redrive, Redriven, progress_group_id
+from logeion.client.letters.redrive_harms import find_redrive_side_effects, warn_of_expired_position
+from logeion.client.letters.sources import describe_letter_source
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
 from logeion.console.search import decode_batch

@@ -14,16 +14,15 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
-    run_with_admin_client,
     run_with_cluster_client,
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 
 if TYPE_CHECKING:
-    from logeion.client.admin.letter_sources import LetterSource
-    from logeion.client.admin.letters import DeadLetter
-    from logeion.client.admin.redrive import Redriven
+    from logeion.client.letters.listing import DeadLetter
+    from logeion.client.letters.redrive import Redriven
+    from logeion.client.letters.sources import LetterSource
     from logeion.client.net.cluster import Cluster
 
 _source_option = click.option(
@@ -34,8 +33,8 @@ _source_option = click.option(
 async def _find_topic(cluster: Cluster, name: str, source: str | None) -> str:
     """The topic of the letters. Raises a CliError with the nearest name if there is no such group or queue."""
     from logeion.cli.kit.names import group_not_found_error, queue_not_found_error
-    from logeion.client.admin.admin import Admin, find_letters_topic
-    from logeion.client.admin.letter_sources import is_before_first_letter
+    from logeion.client.letters.admin import Admin
+    from logeion.client.letters.sources import find_letters_topic, is_before_first_letter
     from logeion.errors import ConfigError
 
     admin = Admin(cluster)
@@ -77,7 +76,7 @@ def letters(name: str, source: str | None, limit: int, output: str, bootstrap: s
     import msgspec
 
     async def fetch_dead_letters(cluster: Cluster) -> list[DeadLetter]:
-        from logeion.client.admin.admin import Admin
+        from logeion.client.letters.admin import Admin
 
         return await Admin(cluster).dead_letters(name, limit=limit, source=await _find_topic(cluster, name, source))
 
@@ -124,16 +123,21 @@ def redrive(
     """
 
     async def plan_redrive(cluster: Cluster) -> tuple[LetterSource, Redriven, list[str]]:
-        from logeion.client.admin.admin import Admin
-        from logeion.client.admin.letter_sources import describe_letter_source
-        from logeion.client.admin.redrive import Redrive
-        from logeion.client.admin.redrive_harms import find_redrive_side_effects, warn_of_expired_position
+        from logeion.client.letters.admin import Admin
+        from logeion.client.letters.redrive import Redrive
+        from logeion.client.letters.redrive_harms import find_redrive_side_effects, warn_of_expired_position
+        from logeion.client.letters.sources import describe_letter_source
 
         dead = await describe_letter_source(Admin(cluster), name, await _find_topic(cluster, name, source))
         found = await Redrive(cluster, dead, topic).run(limit, dry_run=True)
         if found.sent:
             await warn_of_expired_position(cluster, dead, warn)
         return dead, found, [] if force else await find_redrive_side_effects(cluster, dead, found.sent, warn)
+
+    async def send_letters(cluster: Cluster, count: int) -> Redriven:
+        from logeion.client.letters.redrive import Redrive
+
+        return await Redrive(cluster, dead, topic).run(count, dry_run=False)
 
     def warn(text: str) -> None:
         print_err(f"warning: {text}")
@@ -151,9 +155,7 @@ def redrive(
         print_err(f"{dead.owner} has no new dead letters")
     elif yes := confirm_previewed_change(yes, output, f"Send these {noun}s?", f"send the {noun}s"):
         planned = sum(result.sent.values()) + result.empty
-        result = run_with_admin_client(
-            bootstrap, timeout_s, lambda admin: admin.redrive(name, source=dead.topic, to=topic, limit=planned)
-        )
+        result = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: send_letters(cluster, planned))
     if output == "json":
         done = yes and bool(result.sent)
         print_json({_command_group(): name, "done": done, "sent": result.sent, "empty": result.empty})

@@ -75,8 +75,8 @@ def setup(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """
 
     async def set_up_queue(cluster: Cluster) -> list[ConfigValue]:
-        from logeion.client.admin.queue_setup import QueueSetup
         from logeion.client.admin.queues import AUTO_OFFSET_RESET
+        from logeion.client.queues.setup import QueueSetup
 
         queue_setup = QueueSetup(cluster, name)
         if await queue_setup.is_new_group():

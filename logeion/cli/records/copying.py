@@ -17,10 +17,10 @@ from logeion.cli.records.copy_target import Side, resolve_ranges
 from logeion.cli.records.selected import Matcher, may_have_schema_id
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.admin.places import Place, resolve_target_offsets
-from logeion.client.admin.redrive import decode_batch
 from logeion.client.admin.retention import DueRecords
 from logeion.client.consumer.scan import Scan
 from logeion.client.errors import BufferFullError, TransactionError
+from logeion.client.letters.redrive import decode_batch
 from logeion.client.positions import Start, TopicPartition
 from logeion.client.producer.producer import REQUEST_BYTES_MAX, Producer
 from logeion.client.producer.record_bytes import record_size_upper_bound

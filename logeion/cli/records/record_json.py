@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from logeion.client.letter_headers import parse_origin
+from logeion.client.letters.headers import parse_origin
 
 Headers = list[tuple[str, bytes | None]]
 # A batch stores the difference of two timestamps, which must fit into 64 bits.

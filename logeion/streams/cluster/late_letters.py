@@ -7,8 +7,8 @@ import shlex
 from collections import defaultdict
 
 from logeion.client import clock
-from logeion.client.dead_letters import KNOWN_S, LetterWriter
 from logeion.client.errors import said
+from logeion.client.letters.writer import KNOWN_S, LetterWriter
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import ConfigError, KafkaError

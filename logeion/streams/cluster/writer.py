@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from logeion.client.admin.queue_setup import try_to_create_letters_topic
 from logeion.client.admin.retention import CHECKED_AGE_MS, DueRecords
 from logeion.client.aio.clients import OpenClients, Producer
 from logeion.client.errors import BufferFullError
+from logeion.client.letters.topics import try_to_create_letters_topic
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.deliveries import Delivery

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from logeion.client.letter_headers import Death
+from logeion.client.letters.headers import Death
 from logeion.client.positions import TopicPartition
 from logeion.wire.records import Record as RawRecord
 

@@ -31,7 +31,7 @@ from logeion.actors.group_index.watch import Facts
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
-from logeion.client.admin.redrive import progress_group_id
+from logeion.client.letters.redrive import progress_group_id
 from logeion.log.steps import finish
 from logeion.wire import errors
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header

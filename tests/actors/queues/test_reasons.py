@@ -12,7 +12,7 @@ from logeion.actors import messages as m
 from logeion.actors.lanes.traces import summarize_message
 from logeion.actors.queues.letters import GONE, Letters
 from logeion.actors.queues.reasons import RECORDS_MAX, RETRIED_MAX, Failure
-from logeion.client.queues.reasons import acknowledgement_reason
+from logeion.client.letters.reasons import acknowledgement_reason
 from logeion.wire.reasons import EXCEPTION_BYTES_MAX, TEXT_BYTES_MAX, Reason, make_bounded_reason
 from logeion.wire.records import Record, read_records
 

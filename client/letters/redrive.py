@@ -20,17 +20,17 @@ from logeion.wire.errors import LogeionError, MessageTooLargeError, OffsetOutOfR
 from logeion.wire.receipts import REDRIVE_PREFIX
 from logeion.wire.records import Record, decode_batch_records
 
+from ..admin.group_lock import GroupLock
+from ..admin.places import Place, Placed, resolve_target_offsets
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import FETCH_BYTES, Scan
 from ..errors import ClientError, said
-from ..letter_headers import Origin, parse_origin
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Producer
-from .group_lock import GroupLock
-from .letter_sources import LetterSource
-from .places import Place, Placed, resolve_target_offsets
+from .headers import Origin, parse_origin
+from .sources import LetterSource
 
 REDRIVE_HEADER = "logeion.redrive.group"
 # The most letters between two commits.

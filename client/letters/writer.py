@@ -12,20 +12,20 @@ from logeion.wire.acls import Operation
 from logeion.wire.letter_topics import LETTER_BYTES, LETTERS_KEPT_MS
 from logeion.wire.records import Record as RawRecord
 
-from . import clock
-from .address_secrets import remove_address_secrets
-from .admin.queue_setup import (
+from .. import clock
+from ..address_secrets import remove_address_secrets
+from ..errors import RejectError, said
+from ..net.cluster import METADATA, Cluster
+from ..positions import TopicPartition
+from ..producer.producer import Producer
+from ..topics import DecodeError, Record
+from .headers import Death, format_place, iter_letter_forms
+from .reasons import acknowledgement_reason
+from .topics import (
     check_takes_letters,
     create_missing_letters_topic,
     try_to_create_letters_topic,
 )
-from .errors import RejectError, said
-from .letter_headers import Death, format_place, iter_letter_forms
-from .net.cluster import METADATA, Cluster
-from .positions import TopicPartition
-from .producer.producer import Producer
-from .queues.reasons import acknowledgement_reason
-from .topics import DecodeError, Record
 
 # A person may delete a topic of letters to empty it. So a prepared topic is looked for again after this long.
 KNOWN_S = 1.0

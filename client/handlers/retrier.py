@@ -11,12 +11,12 @@ from typing import Any, NamedTuple, Protocol
 from logeion.wire.errors import LogeionError
 
 from .. import clock, telemetry
+from ..consumer.tasks import cancel_and_wait
 from ..errors import RejectError
 from ..positions import TopicPartition
 from .failure_log import FailureLog, describe_error, log
 from .mailboxes import Entry, Mailboxes
 from .retries import Retries, RetryPolicy
-from .tasks import cancel_and_wait
 
 # The pause before another try to store a letter.
 STORE_AGAIN_S = 2.0

@@ -12,17 +12,17 @@ from logeion.wire.letter_topics import OFFSETS_KEPT
 from logeion.wire.receipts import is_receipt_group
 from logeion.wire.schema.groups import HiddenReaders
 
+from ..admin.admin import Admin
+from ..admin.groups import LIST_GROUPS, GroupListing
+from ..admin.places import Place, resolve_target_offsets
+from ..admin.queues import SHARE
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import for_each_concurrently
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
-from .admin import Admin
-from .groups import LIST_GROUPS, GroupListing
-from .letter_sources import LetterSource, fetch_topics_of_group
-from .places import Place, resolve_target_offsets
-from .queue_setup import fetch_broker_retentions
-from .queues import SHARE
 from .redrive import progress_group_id
+from .sources import LetterSource, fetch_topics_of_group
+from .topics import fetch_broker_retentions
 
 # Idle groups cause only a warning, so no more than these are read.
 IDLE_MAX = 1_000

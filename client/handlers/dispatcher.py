@@ -16,20 +16,20 @@ from typing import Any, Protocol
 from logeion.wire.errors import LogeionError
 
 from .. import clock, instance, telemetry
+from ..consumer.closing import run_to_completion
+from ..consumer.consumer import Consumer
+from ..consumer.handout import Gathered, Handout
+from ..consumer.life import Life, State
 from ..crashes import GRACE_S
 from ..errors import DeadlineError, HandlerNotRunError
 from ..positions import Position, TopicPartition
 from ..registry.readers import SchemaNeededError
 from ..topics import DecodeError
 from ..work import Work, works
-from .closing import run_to_completion
-from .consumer import Consumer
 from .failure_log import FailureLog
-from .handler_sends import HandlerSends
-from .handout import Gathered, Handout
-from .life import Life, State
 from .mailboxes import NO_LIMIT, Entry, Mailboxes
 from .retrier import STORE_AGAIN_S, Retrier, Safety
+from .sends import HandlerSends
 
 # How long a stop or a revocation fills holes. The last handlers then still have time to end after a SIGTERM.
 DRAIN_S = 12.0
@@ -476,6 +476,11 @@ class Dispatcher:
     def calling_entry(self) -> Entry | None:
         """The record whose handler is the caller, if any."""
         return caller if (caller := _current.get()) is not None and caller in self._boxes.running else None
+
+    def on_commit_called(self) -> None:
+        """Call this in the context of the caller of ``commit``. A handler's own record follows once it is finished."""
+        if (entry := self.calling_entry) is not None:
+            entry.window.progress.ask_for_commit(entry.offset + 1)
 
     def release(self, partitions: list[TopicPartition] | None, due: float) -> bool:
         """Drains these partitions, or all. True once none of their handlers runs: then stop their hand-out at once."""

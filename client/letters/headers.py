@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from logeion.wire.records import Record
 
-from .partitioner import by_murmur2
-from .positions import TopicPartition
+from ..partitioner import by_murmur2
+from ..positions import TopicPartition
 
 Headers = list[tuple[str, bytes | None]]
 

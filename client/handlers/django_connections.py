@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Any
 
 from .. import clock
-from .member import log
+from .failure_log import log
 
 # The codes of a write to something read-only, in PostgreSQL and in MySQL.
 READ_ONLY_CODES = ("25006", 1290, 1792, 1836)

@@ -8,8 +8,9 @@ from typing import NamedTuple
 from logeion.wire import errors
 from logeion.wire.letter_topics import default_dead_letter_topic
 
-from ..letter_headers import Origin
-from .queues import Queues
+from ..admin.admin import Admin
+from ..admin.queues import DEAD_LETTER_TOPIC, Queues
+from .headers import Origin
 
 # How a broker without settings of groups, or without queues, refuses a question about them.
 UNKNOWN_REQUEST = (errors.InvalidRequestError, errors.UnsupportedVersionError)
@@ -76,3 +77,25 @@ async def fetch_topics_of_group(admin: Queues, name: str) -> set[str]:
     """The topics in which a consumer group has members or offsets. Raises GroupIdNotFoundError."""
     assigned = [where for member in (await admin.group(name)).members for where in member.partitions]
     return {where.topic for where in (*await admin.group_offsets(name), *assigned)}
+
+
+async def find_letters_topic(admin: Admin, name: str) -> str:
+    """The topic that the queue's setting names; else the default one, if it exists or may come. Raises ConfigError."""
+    topic, told = default_dead_letter_topic(name), None
+    with contextlib.suppress(*UNKNOWN_REQUEST):
+        for setting in await admin.queue_configs(name):
+            if setting.name == DEAD_LETTER_TOPIC:
+                told = setting.value
+                if told and (setting.source == "group" or told != topic):
+                    return told
+    # A queue whose setting is empty drops its dead jobs, so its topic will never come.
+    if await is_before_first_letter(admin, name, topic, or_queue=bool(told)):
+        return topic
+    try:
+        await admin.topic(topic)
+    except errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError:
+        raise errors.ConfigError(
+            f"{name!r} keeps no dead letters in {topic!r}, or this user may not see that topic. "
+            "If a program names another topic for them, give it (--from TOPIC, or source=)"
+        ) from None
+    return topic

@@ -13,11 +13,11 @@ from logeion.wire.records import Record
 
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import Scan, for_each_concurrently
-from ..letter_headers import Origin, format_place
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
-from .letter_sources import LetterSource
+from .headers import Origin, format_place
 from .redrive import Unpack, decode_batch, fetch_offset_ranges, parse_dead_letter, progress_group_id
+from .sources import LetterSource
 
 # Groups may share a topic. The search in a partition ends after ``OTHERS_MAX`` offsets without a letter of this group.
 OTHERS_MAX = 10_000

@@ -1,0 +1,52 @@
+"""One attempt of a handler at a job, for ``Queue.run`` of both clients."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Iterator
+from typing import Any
+
+from .. import clock
+from ..errors import HandlerNotRunError
+from ..handlers.context import own_app_context
+from ..handlers.django_connections import DjangoScope
+from ..handlers.failure_log import FailureLog
+from .failed_jobs import FailedJobs
+from .jobs import Job
+
+COUNT_CHECK_S = 2.0
+
+
+@contextlib.contextmanager
+def log_failed_jobs(group: str, loop: asyncio.AbstractEventLoop) -> Iterator[FailureLog]:
+    """The log for one call of ``run``. A timer on the queue's ``loop`` logs the count, also if no more jobs fail."""
+    failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed")
+    is_running = True
+
+    def log_count_if_due() -> None:
+        if is_running:
+            failures.flush(clock.now())
+            clock.call_later(COUNT_CHECK_S, log_count_if_due)
+
+    loop.call_soon_threadsafe(log_count_if_due)
+    try:
+        yield failures
+    finally:
+        is_running = False
+        failures.flush()
+
+
+@contextlib.contextmanager
+def guard_job_attempt(
+    group: str, job: Job[Any, Any], django: DjangoScope, failures: FailureLog, failed: FailedJobs
+) -> Iterator[None]:
+    """Like ``with job:``, but the handler's exception is logged instead of raised."""
+    try:
+        with failed.watch_attempt((job.topic, job.partition, job.offset)), django, job, own_app_context():
+            yield
+    except HandlerNotRunError:
+        raise
+    except Exception as error:
+        failures.add(f"queue {group!r}: {job!r} has failed", error)
