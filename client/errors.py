@@ -13,6 +13,7 @@ LogeionError
    ├─ GapError              records were deleted before a scan has read them
    ├─ LockLostError         a job of a queue may run again
    ├─ RejectError           raised by a handler: its record becomes a dead letter at once
+   ├─ RetryLaterError       raised by a handler: its record is retried after a delay, and uses no attempt
    └─ TransactionError
       ├─ TransactionFailedError    abort, and repeat the work in a new transaction
       ├─ TransactionPendingError   retry the same call
@@ -21,6 +22,9 @@ LogeionError
 """
 
 from __future__ import annotations
+
+import math
+from datetime import timedelta
 
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, for_code
 
@@ -110,6 +114,21 @@ class RejectError(ClientError):
 
     def __init__(self, message: str = "", hint: str = "") -> None:
         super().__init__(str(message), hint)
+
+
+class RetryLaterError(ClientError):
+    """Raise this in a handler to get its record again later, as after a 429, or while a provider is known to be down.
+
+    ``after`` is the delay, in seconds or as a timedelta. The call uses no attempt, so the record never becomes a dead
+    letter this way. In a group, later records of the same key wait, and other keys go on.
+    """
+
+    def __init__(self, message: str = "", *, after: float | timedelta = 5.0) -> None:
+        seconds = after.total_seconds() if isinstance(after, timedelta) else after
+        if not isinstance(seconds, int | float) or not math.isfinite(seconds):
+            raise ArgumentError(f"RetryLaterError(after={after!r}): must be a number of seconds, or a timedelta")
+        super().__init__(str(message))
+        self.after: float = max(float(seconds), 0.0)  # a time that has just passed means "now"
 
 
 class TransactionError(ClientError):

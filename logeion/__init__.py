@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from .client.errors import RegistryError as RegistryError
     from .client.errors import RegistryUnavailableError as RegistryUnavailableError
     from .client.errors import RejectError as RejectError
+    from .client.errors import RetryLaterError as RetryLaterError
     from .client.errors import TransactionError as TransactionError
     from .client.errors import TransactionFailedError as TransactionFailedError
     from .client.errors import TransactionFatalError as TransactionFatalError
@@ -76,6 +77,7 @@ _HOMES = {
     "Receipt": "logeion.client.queues.jobs",
     "LockLostError": "logeion.client.errors",
     "RejectError": "logeion.client.errors",
+    "RetryLaterError": "logeion.client.errors",
     "TopicScan": "logeion.client.frames.scan",
     "GapError": "logeion.client.errors",
     "connect": "logeion.client.blocking.client",

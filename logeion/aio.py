@@ -31,6 +31,7 @@ from logeion.client.errors import LockLostError as LockLostError
 from logeion.client.errors import RegistryError as RegistryError
 from logeion.client.errors import RegistryUnavailableError as RegistryUnavailableError
 from logeion.client.errors import RejectError as RejectError
+from logeion.client.errors import RetryLaterError as RetryLaterError
 from logeion.client.errors import TransactionError as TransactionError
 from logeion.client.errors import TransactionFailedError as TransactionFailedError
 from logeion.client.errors import TransactionFatalError as TransactionFatalError
