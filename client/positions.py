@@ -208,7 +208,9 @@ class Position:
         answer = self.batches[0]
         freed, answer.size = answer.size, 0
         records: list[Any] = []
-        deferred = Deferred(form) if defers and answer.can_defer else None
+        if (ahead := self.progress.ahead) is not None and ahead.end <= self.next_record:
+            ahead = None
+        deferred = Deferred(form) if defers and answer.can_defer and ahead is None else None
         try:
             answer.decode_into(records, piece, form, deferred)
         except LogeionError as error:
@@ -221,6 +223,8 @@ class Position:
         after = answer.after
         if records and records[0].offset < answer.start:
             records = [record for record in records if record.offset >= answer.start]
+        if ahead is not None:
+            records = ahead.drop_finished(records, self.epoch_before)
         if self.stop_at is not None and after >= self.stop_at:
             records = [record for record in records if record.offset < self.stop_at]
             after = self.stop_at  # a commit must not pass the records that were left out

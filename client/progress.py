@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import copy
+from collections.abc import Iterable, Sequence
+
+from .finished_list import FinishedList, join_lists
 
 # (after, end): there is no record for the program from offset ``after`` up to ``end``. A gap is replaced as a whole,
 # because the program's thread may read records while the client's thread commits.
@@ -15,6 +18,8 @@ class ReadProgress:
     Each stage is one offset: that after its last record, or -1 for none. So a batch costs as much as one record.
     ``committable_offset`` never falls, and never passes an unfinished record.
 
+    Only ``run`` finishes records out of order. Those beyond ``finished`` are in a ``FinishedList``.
+
     A pause keeps the ReadProgress. A seek, a reset or a new assignment makes a new one, so a record that the program
     finishes late does not count for the new position.
     """
@@ -25,16 +30,19 @@ class ReadProgress:
         "_reached",
         "_skipped",
         "_skips",
+        "ahead",
         "asked",
         "committed",
         "finished",
         "gathered",
         "handed",
         "left_behind",
+        "listed",
         "settled",
         "sought",
         "start",
         "stored",
+        "unfinished",
     )
 
     def __init__(self, start: int) -> None:
@@ -55,10 +63,14 @@ class ReadProgress:
         self.left_behind: tuple[int, int] | None = None
         # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this ReadProgress.
         self.stored: tuple[int, str, int] | None = None
+        self.unfinished: Iterable[int] | None = None  # during ``run``: those of the records that were handed out
+        self.ahead: FinishedList | None = None  # what an earlier ``run`` has finished; it is not handed out again
+        self.listed: FinishedList | None = None  # in the group's last commit
 
     def inherit_committed_offset(self, before: ReadProgress) -> None:
         """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
-        self.committed = before.committed if before._floor <= before.committed else -1
+        is_plain = before._floor <= before.committed and before.listed is None  # else a commit must end the list
+        self.committed = before.committed if is_plain else -1
 
     def inherit_uncommitted_records(self, before: ReadProgress) -> None:
         """Notes the records that were finished before a seek, and are not committed."""
@@ -81,14 +93,15 @@ class ReadProgress:
         """Notes that the records which the program has not got will be fetched again."""
         self.on_batches_fetched(max(self.handed, self.gathered), -1)
 
-    def without_records_from(self, offset: int) -> ReadProgress:
+    def without_records_from(self, offset: int, ahead: FinishedList | None) -> ReadProgress:
         """A copy for reading again from ``offset``. What is reported to this one later does not count for it."""
         anew = copy.copy(self)
         anew._reached, anew._fetched, anew._skipped, anew._skips = self.committable_offset, (-1, -1), (-1, -1), set()
         if self.finished > offset:
             anew._reached = anew.finished = offset
         anew.handed = anew.gathered = anew.finished
-        anew.asked = min(self.asked, anew.finished)
+        anew.unfinished, anew.ahead = None, ahead
+        anew.asked = min(self.asked, max(anew.finished, -1 if ahead is None else ahead.end))
         return anew
 
     def mark_skipped(self, offset: int) -> None:
@@ -116,9 +129,22 @@ class ReadProgress:
         """The offset after the finished records, and after the skipped ones and markers that follow; -1: none."""
         return max(self._offset_after_gaps(self.finished), self._reached)
 
+    @property
+    def commit_base(self) -> int:
+        """No commit from now on is lower, and no record before it is unfinished."""
+        return max(self._floor, self.start)
+
     def committable_offset_up_to(self, end: int) -> int:
         """``committable_offset``, without the records that were handed out from offset ``end`` on."""
         return max(min(self._offset_after_gaps(end), self.committable_offset) if end >= self.start else -1, self._floor)
+
+    def list_finished_records(self, start: int, epochs: Sequence[tuple[int, int]]) -> FinishedList | None:
+        """All that is known to be finished from ``start`` on. ``epochs`` are those of the fetched records."""
+        own = None
+        if self.unfinished is not None:
+            own = FinishedList(self._offset_after_gaps(self.handed), tuple(self.unfinished), tuple(epochs))
+        known = join_lists(own and own.between(start, own.end), self.ahead)
+        return known and known.between(start, known.end)
 
     def _offset_after_gaps(self, offset: int) -> int:
         for after, end in (self._skipped, self._fetched):
@@ -152,12 +178,15 @@ class ReadProgress:
         """Notes that the program wants the records before ``end`` committed, once they are finished."""
         self.asked = max(self.asked, end)
 
-    def begin_commit(self, offset: int) -> None:
+    def begin_commit(self, offset: int, listed: FinishedList | None = None) -> None:
         """Notes that a commit of this offset is sent. It may arrive even if it seems to fail."""
         self._floor = max(self._floor, offset)
+        if listed != self.listed:
+            self.committed = -1
 
-    def end_commit(self, offset: int) -> None:
-        """Notes that the group has this offset."""
+    def end_commit(self, offset: int, listed: FinishedList | None = None) -> None:
+        """Notes that the group has this offset, with this list."""
         self.begin_commit(offset)
         self.settled = self.committed = offset
         self.stored = self.left_behind = None
+        self.listed = listed

@@ -312,18 +312,21 @@ class Subscriber[K, V]:
 
         A key's records in one partition run one after the other. Records without a key have no order. A record is
         finished when its handler has returned, and its sends have succeeded. A failed send that the handler has not
-        looked at is its error. No commit passes an unfinished record, so a crash repeats those behind it.
+        looked at is its error. A crash repeats the records that have finished since the last commit.
 
         In a group, a record whose handler raises is retried, and its key waits. It becomes a dead letter if it fails
         ``max_attempts`` times while other records succeed. It does so at once if the handler raises RejectError, or if
         it cannot be decoded. In an outage the retries go on until they succeed. With ``until="end"``, only RejectError
         makes a letter: the call raises a record's error after ``max_attempts`` calls, and a DecodeError at once.
 
+        A handler that raises RetryLaterError gets its record again after that delay, and uses no attempt. With
+        ``until="end"`` the record stays unfinished, and the call raises that error once it has handled the other keys.
+
         Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without a group, or with
         ``safe=False``, a handler's first error ends the call, and is raised. So is each error that a loop would raise.
         A handler that takes longer than ``max_poll_interval_ms`` is cancelled, and the call raises DeadlineError. A
         cancellation cancels the handlers, and waits for them. The next ``run`` or loop begins at each partition's
-        oldest unfinished record.
+        oldest unfinished record, and leaves out the finished ones.
 
         Meanwhile a seek, a transaction with this consumer, and another loop raise ConfigError. Only ``on_assigned`` may
         seek, in its new partitions. ``commit`` commits the finished records. A paused partition begins no handler.
@@ -361,6 +364,7 @@ class Subscriber[K, V]:
             group=self._group or "",
             concurrency=concurrency,
             limit_s=self.handler_limit_s,
+            must_end=self._until_end,
             safety=self._safety,
         )
         self._overdue = dispatcher.overdue
@@ -392,8 +396,8 @@ class Subscriber[K, V]:
     def stop(self) -> None:
         """Makes ``run`` return. Another thread, a signal handler or a handler may call ``stop``, also before ``run``.
 
-        For up to 12 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
-        repeated later. It then waits for the running handlers, and commits unless ``enable_auto_commit`` is off.
+        No further record begins. ``run`` waits for the running handlers, and commits unless ``enable_auto_commit`` is
+        off. The commit lists the finished records beyond its offset, so that they are not repeated.
         Loops over the consumer do not end: use ``close`` for them.
         """
         self._is_stop_wanted = True
@@ -837,7 +841,7 @@ class Subscriber[K, V]:
         A loop that reads from the consumer, or waits for a record, ends. A cancellation is raised only after all that
         is done. In a forked child process ``close`` does nothing: the consumer belongs to the parent.
 
-        During ``run`` it first does what ``stop`` does, but for only 5 seconds. It then cancels the running handlers.
+        During ``run`` it does what ``stop`` does, but cancels the handlers that still run after 5 seconds.
         """
         if self._cluster.elsewhere:
             warn_close_after_fork()

@@ -20,7 +20,7 @@ from ..consumer.spans import HandedSpans
 from ..consumer.tasks import await_shielded, start_unlogged_task
 from ..errors import ClosedError
 from ..handlers.checks import check_handler
-from ..handlers.dispatcher import SHORT_DRAIN_S
+from ..handlers.dispatcher import CANCEL_AFTER_S
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..settings import StandaloneConsumerSettings, reject_settings_dict, validate_settings
@@ -280,17 +280,20 @@ class Consumer[K, V](Collectable):
 
         A key's records in one partition run one after the other. Records without a key have no order. A record is
         finished when its handler has returned, and its sends have succeeded. A failed send that the handler has not
-        looked at is its error. No commit passes an unfinished record, so a crash repeats those behind it.
+        looked at is its error. A crash repeats the records that have finished since the last commit.
 
         In a group, a record whose handler raises is retried, and its key waits. It becomes a dead letter if it fails
         ``max_attempts`` times while other records succeed. It does so at once if the handler raises RejectError, or if
         it cannot be decoded. In an outage the retries go on until they succeed. With ``until="end"``, only RejectError
         makes a letter: the call raises a record's error after ``max_attempts`` calls, and a DecodeError at once.
 
+        A handler that raises RetryLaterError gets its record again after that delay, and uses no attempt. With
+        ``until="end"`` the record stays unfinished, and the call raises that error once it has handled the other keys.
+
         Returns after ``stop`` or ``close``, and with ``until="end"`` after the last handler. Without a group, or with
         ``safe=False``, a handler's first error ends the call, and is raised. So is each error that a loop would raise.
         The call first waits for the running handlers, also after KeyboardInterrupt. The next ``run`` or loop begins at
-        each partition's oldest unfinished record.
+        each partition's oldest unfinished record, and leaves out the finished ones.
 
         If a handler takes longer than ``max_poll_interval_ms``, the call raises DeadlineError without waiting for it.
         Its thread goes on, and until it ends another ``run`` raises ConfigError.
@@ -335,8 +338,8 @@ class Consumer[K, V](Collectable):
     def stop(self) -> None:
         """Makes ``run`` return. Another thread, a signal handler or a handler may call ``stop``, also before ``run``.
 
-        For up to 12 seconds, ``run`` still begins the records below the highest one that has begun, so that nothing is
-        repeated later. It then waits for the running handlers, and commits unless ``enable_auto_commit`` is off.
+        No further record begins. ``run`` waits for the running handlers, and commits unless ``enable_auto_commit`` is
+        off. The commit lists the finished records beyond its offset, so that they are not repeated.
         Loops over the consumer do not end: use ``close`` for them.
         """
         self._core.stop()
@@ -468,7 +471,7 @@ class Consumer[K, V](Collectable):
         During ``run`` it first does what ``stop`` does, but begins records for only 5 seconds. It also waits for the
         running handlers.
         """
-        handlers_s = SHORT_DRAIN_S + self._core.handler_limit_s if self._core._is_running else 0.0
+        handlers_s = CANCEL_AFTER_S + self._core.handler_limit_s if self._core._is_running else 0.0
         self._close(CLOSE_S + self._callbacks_s + handlers_s)
 
     def _close(self, limit_s: float) -> None:

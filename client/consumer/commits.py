@@ -5,13 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import logging
+import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
+import msgspec
+
 from logeion.wire import apis
 from logeion.wire.errors import (
     IllegalGenerationError,
+    InvalidCommitOffsetSizeError,
+    OffsetMetadataTooLargeError,
     OffsetOutOfRangeError,
     RebalanceInProgressError,
     StaleMemberEpochError,
@@ -21,6 +27,7 @@ from logeion.wire.fields import ZERO_UUID
 
 from .. import clock
 from ..errors import DeadlineError, error_from_code
+from ..finished_list import NAME, FinishedList, Subject, format_list, join_lists
 from ..net.cluster import Cluster
 from ..net.retries import backoff_s
 from ..permissions import add_missing_permission
@@ -32,6 +39,10 @@ from .group_offsets import CommittedOffset
 from .life import Life
 from .tasks import start_unlogged_task
 from .unfinished import Unfinished
+
+log: logging.Logger = logging.getLogger("logeion.client")
+_Ends = Mapping[TopicPartition, int]
+_News = tuple[int, FinishedList | None]
 
 
 class Commits[T]:
@@ -119,6 +130,16 @@ class _Wanted(NamedTuple):
     may_be_revoked: bool  # a revocation then leaves it out, and does not fail the commit
 
 
+def _without_lists(news: Mapping[TopicPartition, _Wanted], length: float) -> dict[TopicPartition, _Wanted]:
+    """Leaves out the lists that have at least this length."""
+    return {
+        tp: wanted._replace(offset=msgspec.structs.replace(wanted.offset, metadata=""))
+        if len(wanted.offset.metadata) >= length and wanted.offset.metadata.startswith(NAME)
+        else wanted
+        for tp, wanted in news.items()
+    }
+
+
 class MemberCommits:
     """The commits of one member of a group."""
 
@@ -135,6 +156,7 @@ class MemberCommits:
         self._queue: Commits[_Wanted] = Commits(membership.group, self._send_commit)
         self._what = f"a commit of group {membership.group!r}"
         self._drops: Counter[TopicPartition] = Counter()  # how often each partition was dropped
+        self._refused_length = math.inf  # of the shortest list that the broker has refused
 
     def on_partitions_dropped(self, partitions: Iterable[TopicPartition]) -> None:
         """Keeps the commits that still wait from sending offsets of these partitions."""
@@ -194,22 +216,56 @@ class MemberCommits:
 
         During ``run``, handlers of other partitions go on through a revocation. Their commits leave the revoked out.
         """
-        news, sends = self.uncommitted_offsets(ends), self.sends
+        news, sends = self._find_news(ends, ends), self.sends
         if news and sends is not None and (sends.pending or sends.failed):
             self._held.append(is_over := asyncio.Event())
             try:
-                ends = await sends.limit_commit({at.tp: offset for at, offset in news.items()}, wait_s, is_step=is_step)
+                finished = {at.tp: offset for at, (offset, _) in news.items()}
+                limits = await sends.limit_commit(finished, wait_s, is_step=is_step)
             finally:
                 self._held.remove(is_over)
                 is_over.set()
-            news = {at: offset for at, offset in self.uncommitted_offsets(ends).items() if at.tp in ends}
+            list_ends = dict(ends or {})
+            for tp, offset in sends.held_offsets(sends.pending.copy()).items():
+                list_ends[tp] = min(offset, list_ends.get(tp, offset))
+            news = {at: its for at, its in self._find_news(limits, list_ends).items() if at.tp in limits}
         if news:
-            for position, offset in news.items():
-                position.progress.begin_commit(offset)
-            offsets = {at.tp: CommittedOffset(offset, "", at.epoch_before(offset)) for at, offset in news.items()}
-            await self.commit_offsets(offsets, deadline_s, may_be_revoked=self._member.is_running)
-            for position, offset in news.items():
-                position.progress.end_commit(offset)
+            await self._commit_news(news, deadline_s)
+
+    @property
+    def has_news(self) -> bool:
+        """Whether ``commit_finished_records`` would send a request."""
+        return bool(self._find_news(None, None))
+
+    def _find_news(self, ends: _Ends | None, list_ends: _Ends | None) -> dict[Position, _News]:
+        """The offsets and lists that the group lacks. A list gains no record from ``list_ends`` on."""
+        moved, known, found = self.uncommitted_offsets(ends), self._cluster.metadata, {}
+        for at in self._consumer.positions:
+            progress = at.progress
+            offset, listed = moved.get(at, progress.commit_base), None
+            if at.topic_id != ZERO_UUID:  # else nothing would show that the topic was created again
+                listed = progress.list_finished_records(offset, at.epochs)
+                if listed is not None and list_ends and at.tp in list_ends:
+                    listed = join_lists(listed.between(offset, list_ends[at.tp]), progress.listed)
+                    listed = listed and listed.between(offset, listed.end)
+            if at in moved:
+                found[at] = offset, listed
+            elif listed not in (None, progress.listed) and known.topic_still_has_id(at.tp.topic, at.topic_id):
+                metadata = "" if progress.stored is None else progress.stored[1]
+                if not metadata or metadata.startswith(NAME):  # a program's own metadata stays with its offset
+                    found[at] = offset, listed
+        return found
+
+    async def _commit_news(self, news: Mapping[Position, _News], deadline_s: float | None) -> None:
+        offsets = {}
+        for at, (offset, listed) in news.items():
+            at.progress.begin_commit(offset, listed)
+            subject = Subject(self._cluster.metadata.cluster_id, self._membership.group, at.topic_id, at.tp[1], offset)
+            metadata = "" if listed is None else format_list(listed, subject)
+            offsets[at.tp] = CommittedOffset(offset, metadata, at.epoch_before(offset))
+        await self.commit_offsets(offsets, deadline_s, may_be_revoked=self._member.is_running)
+        for at, (offset, listed) in news.items():
+            at.progress.end_commit(offset, listed)
 
     def commit_offsets(
         self,
@@ -233,12 +289,27 @@ class MemberCommits:
         return self._queue.queue_commit(news, limit_s, merge=merge)
 
     async def _send_commit(self, news: Mapping[TopicPartition, _Wanted], deadline_s: float) -> None:
-        await self._cluster.retrying(
-            lambda: self._commit_across_rebalances(news), what=self._what, deadline_s=deadline_s
-        )
+        await self._cluster.retrying(lambda: self._commit_with_lists(news), what=self._what, deadline_s=deadline_s)
         for wanted in news.values():
             if wanted.position is not None:
                 wanted.position.progress.sought = -1
+
+    async def _commit_with_lists(self, news: Mapping[TopicPartition, _Wanted]) -> None:
+        """After a refusal the offsets are committed bare, and so are later ones whose lists are as long."""
+        sent = _without_lists(news, self._refused_length)
+        try:
+            await self._commit_across_rebalances(sent)
+        except (OffsetMetadataTooLargeError, InvalidCommitOffsetSizeError) as error:
+            if (bare := _without_lists(sent, 0)) == sent:
+                raise
+            if self._refused_length == math.inf:
+                log.warning(
+                    "the broker refuses the list of finished records in %s, so a stop or a rebalance may repeat "
+                    "them. It needs offset.metadata.max.bytes=4096: %s",
+                    *(self._what, error),
+                )
+            self._refused_length = max(len(sent[tp].offset.metadata) for tp in sent if sent[tp] != bare[tp])
+            await self._commit_across_rebalances(bare)
 
     async def _commit_across_rebalances(self, news: Mapping[TopicPartition, _Wanted]) -> None:
         member, membership = self._member, self._membership

@@ -24,7 +24,7 @@ class Groupless:
         self._cluster, self._consumer, self._life = cluster, consumer, life
         self._topics = self._first_topics = tuple(topics)
         reset = "earliest" if reset == "earliest" else "latest"
-        self._starts = starts.Starts(cluster, consumer, life.controls, reset, "a consumer")
+        self._starts = starts.Starts(cluster, consumer, life.controls, reset, None)
         self._changed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 

@@ -439,7 +439,8 @@ class Handout[K, V]:
         """Fetches a partition again from its oldest unfinished record, unless the consumer has lost it."""
         before = self._consumer.at(tp)
         if before is not None and before.progress is progress and not before.gone:
-            self.refetch_from(before, offset).progress = progress.without_records_from(offset)
+            ahead = progress.list_finished_records(progress.commit_base, before.epochs)
+            self.refetch_from(before, offset).progress = progress.without_records_from(offset, ahead)
 
     def _current_position_for(self, position: Position) -> Position | None:
         """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""

@@ -108,7 +108,7 @@ class Member(abc.ABC):
         self._commit_s = commit_s
         self._auto_commit = auto_commit
         self.life = life
-        self._starts = Starts(cluster, consumer, life.controls, reset, f"group {membership.group!r}")
+        self._starts = Starts(cluster, consumer, life.controls, reset, membership.group)
         self._first_topics: tuple[str, ...] = membership.topics  # until they were looked at
         self._callbacks = dict(zip(("on_assigned", "on_revoked", "on_lost"), callbacks, strict=True))
         self._coordinator: int | None = None
@@ -218,7 +218,7 @@ class Member(abc.ABC):
 
     @contextlib.contextmanager
     def while_running(self, dispatcher: Running) -> Iterator[None]:
-        """A block that counts as one long poll. The dispatcher limits each handler, and drains revoked partitions."""
+        """A block that counts as one long poll. The dispatcher limits each handler, and frees revoked partitions."""
         with self.while_polling():
             self.dispatcher = dispatcher
             try:
@@ -227,7 +227,7 @@ class Member(abc.ABC):
                 self.dispatcher = None
 
     async def _wait_for_handlers(self, partitions: list[TopicPartition] | None = None) -> None:
-        while self.dispatcher is not None and not self.dispatcher.release(partitions, self._due):
+        while self.dispatcher is not None and not self.dispatcher.release(partitions):
             await self.dispatcher.wait_for_change()
 
     @contextlib.contextmanager
@@ -395,7 +395,7 @@ class Member(abc.ABC):
             raise failure
 
     async def _commit_on_close(self) -> None:
-        if self._joining is not None and self._joining.cancelled() and self.commits.uncommitted_offsets():
+        if self._joining is not None and self._joining.cancelled() and self.commits.has_news:
             self._begin_join()  # the end of ``asyncio.run`` has cancelled it, and the group may be a generation further
         await self.commit_automatically()
 

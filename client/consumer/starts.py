@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from logeion.wire.errors import OffsetOutOfRangeError, UnknownTopicOrPartitionError
 
+from ..finished_list import Subject, parse_list
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..permissions import name_permission_on_denial
@@ -22,11 +23,12 @@ MISSING_AGE_S = 2.0
 
 
 class Starts:
-    """Places partitions in a ``Consumer``. ``who`` names the reader in messages. The methods raise LogeionError."""
+    """Places partitions in a ``Consumer``. The methods raise LogeionError."""
 
-    def __init__(self, cluster: Cluster, consumer: Consumer, controls: Controls, reset: str, who: str) -> None:
+    def __init__(self, cluster: Cluster, consumer: Consumer, controls: Controls, reset: str, group: str | None) -> None:
         self._cluster, self._consumer, self._controls = cluster, consumer, controls
-        self._reset, self._who = reset, who
+        self._reset, self._group = reset, group or ""
+        self._who = "a consumer" if group is None else f"group {group!r}"
         self._old: set[tuple[str, int]] = set()  # by topic id and name: existed at the start, or was read since
 
     async def record_initial_partitions(self, topics: Iterable[str], *, fresh: bool = False) -> None:
@@ -78,6 +80,11 @@ class Starts:
             elif (stored := committed.get(tp)) is not None:
                 position = consumer.place(tp, stored.offset, epoch=stored.leader_epoch)
                 position.progress.stored = stored.offset, stored.metadata, stored.leader_epoch
+                topic_id = topics[tp.topic].topic_id
+                subject = Subject(self._cluster.metadata.cluster_id, self._group, topic_id, tp.partition, stored.offset)
+                if (listed := parse_list(stored.metadata, subject)) is not None:
+                    position.progress.ahead = position.progress.listed = listed
+                    position.topic_id = topic_id  # so a topic that is created again meanwhile is noticed
             else:
                 position = consumer.place(tp, resets.get(tp, 0))
                 if self._reset == "none":

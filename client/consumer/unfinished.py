@@ -118,8 +118,12 @@ class Unfinished(LoopWork):
         earlier &= self.pending
         if is_step:
             self.check()
-        limits = self._lowest_offsets([*earlier, *(hold for hold in self.failed.copy() if not hold.is_looked_at)])
+        limits = self.held_offsets(earlier)
         return {tp: min(offset, limits.get(tp, offset)) for tp, offset in finished.items()}
+
+    def held_offsets(self, pending: Iterable[Hold]) -> Ends:
+        """From where on these sends, and the failed ones, keep records unfinished."""
+        return self._lowest_offsets([*pending, *(hold for hold in self.failed.copy() if not hold.is_looked_at)])
 
     def _lowest_offsets(self, holds: Iterable[Hold]) -> Ends:
         found: Ends = {}

@@ -10,7 +10,7 @@ import contextlib
 import contextvars
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Protocol
 
 from logeion.wire.errors import LogeionError
@@ -21,26 +21,22 @@ from ..consumer.consumer import Consumer
 from ..consumer.handout import Gathered, Handout
 from ..consumer.life import Life, State
 from ..crashes import GRACE_S
-from ..errors import DeadlineError, HandlerNotRunError
+from ..errors import DeadlineError, HandlerNotRunError, RetryLaterError
 from ..positions import Position, TopicPartition
 from ..registry.readers import SchemaNeededError
 from ..topics import DecodeError
 from ..work import Work, works
 from .failure_log import FailureLog
-from .mailboxes import NO_LIMIT, Entry, Mailboxes
+from .later import Later
+from .mailboxes import Entry, Mailboxes
 from .retrier import STORE_AGAIN_S, Retrier, Safety
 from .sends import HandlerSends
+from .slow_calls import SlowCalls
+from .waits import Waits
 
-# How long a stop or a revocation fills holes. The last handlers then still have time to end after a SIGTERM.
-DRAIN_S = 12.0
-# The same after an error or ``close``. After ``close``, tasks are cancelled then.
-SHORT_DRAIN_S = 5.0
+# After ``close``, tasks are cancelled when they have had this long to end.
+CANCEL_AFTER_S = 5.0
 LOOK_S = 1.0
-# How often records that wait for a long mailbox are looked at again.
-HELD_LOOK_S = 0.1
-# A warning names a record that has run this long in front of a full window, or ``WARN_EVERY_S`` in front of any record.
-HOLD_UP_S = 5.0
-WARN_EVERY_S = 60.0
 log: logging.Logger = logging.getLogger("logeion.client")
 OnEnd = Callable[[Entry, BaseException | None], None]
 # The record whose handler this code runs in.
@@ -89,29 +85,30 @@ class Dispatcher:
         group: str,
         concurrency: int,
         limit_s: float,
+        must_end: bool,
         safety: Safety | None,
     ) -> None:
         self._consumer, self._handout, self._life, self._read = consumer, handout, life, read
         self._handlers, self._group, self._limit_s = handlers, group, limit_s
         handlers.on_end = self._on_handler_ended
         self._loop = asyncio.get_running_loop()
-        self._boxes = Mailboxes(concurrency, consumer.buffer_bytes, keeps_fetched=safety is not None)
+        self._boxes = Mailboxes(concurrency, consumer.buffer_bytes)
+        self._waits = Waits(self._boxes, self._start_handlers)
+        self._later = Later(self._waits, must_end=must_end)
         self._sends = HandlerSends(self._boxes, self._on_work_ended)
         self._retrier: Retrier | None = None
         if safety is not None:
-            self._retrier = Retrier(safety, self._boxes, self._on_retrier_changed, self._end_with_error)
-        self._later_errors = FailureLog(logging.ERROR, "errors have followed the one that ends run()")
+            self._retrier = Retrier(safety, self._boxes, self._waits, self._on_retrier_changed, self._end_with_error)
+        self._further_errors = FailureLog(logging.ERROR, "errors have followed the one that ends run()")
         self._reader: asyncio.Task[None] | None = None  # until it has ended
         self._wanted = asyncio.Event()  # the reader may have something to do
-        self._changed = asyncio.Event()  # a partition may be drained
+        self._changed = asyncio.Event()  # the last handler of a closed window may have ended
         self._is_stop_wanted = self._is_ending = False
         self._error: BaseException | None = None
-        self._held_timer: clock.Timer | None = None
         self._cancel_at = math.inf
         self._cancelled: set[Entry] = set()
         self._closers: set[Entry] = set()  # the handlers that have called ``close``, and so wait for it
-        self._warned: dict[TopicPartition, tuple[Entry, float]] = {}
-        self._oldest: tuple[Entry, instance.Progress] | None = None
+        self._slow = SlowCalls(self._boxes, limit_s)
         # The handlers that run past their limit, also after the end of ``run``. Each has a report to ``logeion run``.
         self.overdue: dict[Entry, instance.Progress] = {}
 
@@ -125,18 +122,16 @@ class Dispatcher:
         try:
             await self._supervise()
         except asyncio.CancelledError:
-            self._end(0.0)
+            self._end()
             self._cancel_at = 0.0
             await run_to_completion(self._supervise_after_cancellation)
             raise
         finally:
-            self._report_oldest_handler(clock.now())
+            self._slow.report_oldest_handler(clock.now())
             self._return_records([*self._boxes.windows, *self._boxes.blocked])
             consumer.is_busy, consumer.is_interrupted, self._handout.is_reserved = None, False, False
             self._notify()
-            self._later_errors.flush()
-            if self._held_timer is not None:
-                self._held_timer.cancel()
+            self._further_errors.flush()
             try:
                 if self._retrier is not None:
                     await self._retrier.close()
@@ -153,7 +148,7 @@ class Dispatcher:
 
     def abandon_handlers(self) -> None:
         """Ends ``run``: cancels the handlers' tasks, or leaves their threads behind. Their records stay unfinished."""
-        self._end(0.0)
+        self._end()
         for entry in list(self._boxes.sending):
             self._sends.give_up(entry)
         for entry in list(self._boxes.running):
@@ -163,19 +158,21 @@ class Dispatcher:
                     self.overdue[entry] = instance.Progress(f"the abandoned handler of {entry}", GRACE_S)
                 self._boxes.fail(entry)
 
-    def _end(self, drain_s: float) -> None:
+    def _end(self) -> None:
         if not self._is_ending and self._reader is not None:
             self._reader.cancel()
         self._is_ending = True
-        self._boxes.drain(self._boxes.windows, clock.now() + drain_s)
+        self._boxes.close(self._boxes.windows)
         self._notify()
 
     def _end_with_error(self, error: BaseException) -> None:
         if self._error is None:
             self._error = error
         else:
-            self._later_errors.add("run() ends with an earlier error, and this one has followed", error, is_repeat=True)
-        self._end(SHORT_DRAIN_S)
+            self._further_errors.add(
+                "run() ends with an earlier error, and this one has followed", error, is_repeat=True
+            )
+        self._end()
 
     def _notify(self) -> None:
         self._changed.set()
@@ -257,32 +254,47 @@ class Dispatcher:
         if not reader.cancelled() and (error := reader.exception()) is not None:
             self._end_with_error(error)
         else:
-            self._end(DRAIN_S)
+            self._end()
 
     # Handlers
 
     def _start_handlers(self) -> None:
         if self._is_stop_wanted and not self._is_ending:
-            self._end(DRAIN_S)
+            self._end()
         boxes, now = self._boxes, clock.now()
-        retrier = self._retrier if self._retrier is not None and self._retrier.rule.failing else None
         # Without a session, other members may have the partitions. ``on_state_changed`` goes on afterwards.
         while now < self._life.session_until and (entry := boxes.begin_next(now)) is not None:
             if not self._make_room_for(entry):
                 break
-            if retrier is not None and entry in retrier.rule.failing:
-                retrier.on_retry_begun(entry)
-                # The failed call may have changed the value.
-                with contextlib.suppress(LogeionError, SchemaNeededError):
-                    entry.record = self._handout.decode_again(entry.window.tp, entry.fetched)
+            if entry.work is not None:
+                self._prepare_retry(entry)
             entry.work = Work()
             self._handlers.start(entry)
-        if retrier is not None:
-            retrier.set_timer()
-        if boxes.has_held and self._held_timer is None:
-            self._held_timer = clock.call_later(HELD_LOOK_S, self._on_held_timer)
+        if self._retrier is not None and self._retrier.rule.failing:
+            self._retrier.set_timer()
         if boxes.wants_records:
             self._wanted.set()
+        if self._later.must_end and self._later.since and not self._is_ending and self._has_done_all_but_later():
+            self._end_with_error(self._later.make_final_error(sum(boxes.unfinished_counts().values())))
+
+    def _prepare_retry(self, entry: Entry) -> None:
+        if self._retrier is not None and entry.failing is not None:
+            self._retrier.on_retry_begun(entry)
+        with contextlib.suppress(LogeionError, SchemaNeededError):  # the last call may have changed the value
+            entry.record = self._handout.decode_again(entry.window.tp, entry.fetched)
+
+    def _has_done_all_but_later(self) -> bool:
+        """Whether each partition is read to its end, or can go on only after a record that is put off."""
+        boxes, consumer = self._boxes, self._consumer
+        if not boxes.is_idle or self._handout.needs_read or (self._retrier is not None and self._retrier.has_records):
+            return False
+        return all(
+            at.tp in boxes.blocked
+            or (at.has_reached_stop_offset and self._handout.next_offset(at) is None)
+            or (boxes.has_unfinished_records(at.tp) and self._has_reset_or_error(at.tp))
+            or (at.tp in consumer.transactions.waits and not at.batches and self._handout.next_offset(at) is None)
+            for at in consumer.positions
+        )
 
     def _make_room_for(self, entry: Entry) -> bool:
         """A lack of threads is no failure of the record. It begins when another call has ended."""
@@ -310,44 +322,41 @@ class Dispatcher:
         return self._sends.hurry_if_awaited(entry)
 
     def _on_work_ended(self, entry: Entry, error: BaseException | None = None) -> None:
-        boxes, window, now = self._boxes, entry.window, clock.now()
+        boxes, window = self._boxes, entry.window
         if error is None and entry.work.failed:
             error = entry.work.take_error()
+        if self._later.since and not isinstance(error, RetryLaterError):
+            self._later.since.pop(entry, None)
         if error is not None:
             entry.work.dismiss()
             self._on_handler_failed(entry, error)
         else:
-            began = boxes.running[entry]
-            boxes.note_call_time(entry, now - began)
             if self._retrier is not None:
-                self._retrier.rule.on_success(entry, began, now)
+                self._retrier.rule.on_success(entry, boxes.running[entry], clock.now())
             if boxes.finish(entry) or (not window.entries and self._has_reset_or_error(window.tp)):
                 self._wake_reader()
-        if window.held:
-            boxes.release_held(window)
         self._start_handlers()
-        if window.limit != NO_LIMIT:
+        if window.is_closed:
             self._notify()
 
     def _on_retrier_changed(self, has_room: bool) -> None:
         windows = self._boxes.windows.values()
         if has_room or any(not window.entries and self._has_reset_or_error(window.tp) for window in windows):
             self._wake_reader()
-        self._boxes.release_all_held()
         self._start_handlers()
-        if self._is_ending or any(window.limit != NO_LIMIT for window in windows):
+        if any(window.is_closed for window in windows):
             self._notify()
-
-    def _on_held_timer(self) -> None:
-        self._held_timer = None
-        self._boxes.release_all_held()
-        self._start_handlers()
 
     def _has_reset_or_error(self, tp: TopicPartition) -> bool:
         position = self._consumer.at(tp)
         return position is not None and (position.moving or position.error is not None)
 
     def _on_handler_failed(self, entry: Entry, error: BaseException) -> None:
+        if isinstance(error, RetryLaterError):
+            self._boxes.end_call(entry)
+            if self._retrier is not None:
+                self._retrier.rule.forget(entry)
+            return self._later.add(entry, error)
         if is_cancelled := isinstance(error, asyncio.CancelledError):
             if entry in self._cancelled or self._error is not None:
                 return self._boxes.fail(entry)
@@ -374,13 +383,14 @@ class Dispatcher:
             if now + clock.EARLY_S >= min(look_at, self._cancel_at):
                 look_at = now + min(LOOK_S, self._limit_s / 4)
                 self._sends.look(now)
-                self._report_oldest_handler(now)
+                self._slow.report_oldest_handler(now)
                 self._cancel_late_handlers(now)
-                self._warn_of_held_up_partitions(now)
+                self._slow.warn_of_held_up_partitions(now)
                 if self._retrier is not None:
                     self._retrier.report(now)
-                self._notify()  # the time for holes may be over
-            if self._reader is None and self._boxes.is_drained(self._boxes.windows, now):
+                self._start_handlers()  # a partition may have reached its end without a further record
+                self._notify()
+            if self._reader is None and not self._boxes.running:
                 return
             with contextlib.suppress(TimeoutError):
                 async with clock.timeout_at(min(look_at, self._cancel_at)):
@@ -397,35 +407,21 @@ class Dispatcher:
             log.error("run() was cancelled, so it does not raise this error", exc_info=error)
 
     def _warn_of_awaited_handlers(self) -> None:
-        if (running := dict(self._iter_calls())) and not self._handlers.cancel_s:
+        if (running := dict(self._slow.iter_calls())) and not self._handlers.cancel_s:
             log.warning(
                 "run() is interrupted, and waits for its running handlers (%d), the oldest at %s. "
                 "Another Ctrl-C ends it without them, and their records are repeated",
                 *(len(running), next(iter(running))),
             )
 
-    def _report_oldest_handler(self, now: float) -> None:
-        """The member looks alive to ``logeion run`` throughout, so ``--hung-after`` applies to this report."""
-        entry, began = next(self._iter_calls(), (None, now))
-        if self._oldest is not None and self._oldest[0] is not entry:
-            self._oldest[1].close()
-            self._oldest = None
-        if self._oldest is None and entry is not None and now - began >= LOOK_S:
-            self._oldest = entry, instance.Progress(f"the handler of {entry}", self._limit_s + GRACE_S)
-            self._oldest[1].alive()
-
-    def _iter_calls(self) -> Iterator[tuple[Entry, float]]:
-        """The handlers that have not returned, and when each began: the oldest first."""
-        return (row for row in self._boxes.running.items() if row[0] not in self._boxes.sending)
-
     def _cancel_late_handlers(self, now: float) -> None:
         if now + clock.EARLY_S >= self._cancel_at:
             self._cancel_at = math.inf
-            self._end(0.0)
-            for entry, _ in self._iter_calls():
+            self._end()
+            for entry, _ in self._slow.iter_calls():
                 if entry not in self._closers:
                     self._cancel(entry)
-        for entry, began in list(self._iter_calls()):
+        for entry, began in list(self._slow.iter_calls()):
             if now - began <= self._limit_s:
                 break
             if entry not in self.overdue:
@@ -442,22 +438,6 @@ class Dispatcher:
             self._cancelled.add(entry)
             self._handlers.cancel(entry)
 
-    def _warn_of_held_up_partitions(self, now: float) -> None:
-        boxes = self._boxes
-        for entry, began in boxes.running.items():
-            if now - began < HOLD_UP_S:
-                break
-            tp, entries = entry.window.tp, entry.window.entries
-            holds_up = tp in boxes.blocked or (len(entries) > 1 and now - began >= WARN_EVERY_S)
-            named, warned_at = self._warned.get(tp, (None, -math.inf))
-            if holds_up and entries[0] is entry and named is not entry and now - warned_at >= WARN_EVERY_S:
-                self._warned[tp] = entry, now
-                log.warning(
-                    "the handler of %s has %s for %.0f s, and holds up its partition: no commit passes it%s",
-                    *(entry, "waited for its sends" if entry in boxes.sending else "run", now - began),
-                    ", and no more records are read" if tp in boxes.blocked else "",
-                )
-
     # What the consumer and its member report
 
     def set_paused(self, tp: TopicPartition, paused: bool) -> None:
@@ -467,7 +447,7 @@ class Dispatcher:
     def on_state_changed(self) -> None:
         """Call this after each event of the member's ``Life``."""
         if self._life.state in (State.LOSING, State.FAILED):  # other members get the partitions
-            self._boxes.drain(self._boxes.windows, 0.0)
+            self._boxes.close(self._boxes.windows)
             self._notify()
         self._wanted.set()
         self._start_handlers()
@@ -482,13 +462,11 @@ class Dispatcher:
         if (entry := self.calling_entry) is not None:
             entry.window.progress.ask_for_commit(entry.offset + 1)
 
-    def release(self, partitions: list[TopicPartition] | None, due: float) -> bool:
-        """Drains these partitions, or all. True once none of their handlers runs: then stop their hand-out at once."""
-        now = clock.now()
-        partitions = list(self._boxes.windows) if partitions is None else partitions
-        # The group waits for this member as long as a handler may run. From ``due`` on, no handler may begin.
-        self._boxes.drain(partitions, min(due, now + min(DRAIN_S, max(SHORT_DRAIN_S, self._limit_s / 2))))
-        if not self._boxes.is_drained(partitions, now):
+    def release(self, partitions: list[TopicPartition] | None) -> bool:
+        """Closes these partitions, or all. True once none of their handlers runs: then stop their hand-out at once."""
+        windows = self._boxes.windows
+        self._boxes.close(partitions := list(windows) if partitions is None else partitions)
+        if any(windows[tp].running for tp in partitions if tp in windows):
             return False
         self._return_records(partitions)
         self._start_handlers()
@@ -497,9 +475,12 @@ class Dispatcher:
 
     def _return_records(self, partitions: Iterable[TopicPartition]) -> None:
         for tp in partitions:
-            self._warned.pop(tp, None)
-            if (oldest := self._boxes.remove(tp)) is not None:
-                self._handout.rewind(tp, oldest.window.progress, oldest.offset)
+            self._slow.forget_partition(tp)
+            if self._boxes.has_unfinished_records(tp):
+                self._handout.rewind(tp, self._boxes.windows[tp].progress, self._boxes.windows[tp].oldest)
+            self._boxes.remove(tp)
+        self._waits.forget_removed_records()
+        self._later.forget_removed_records()
         if self._retrier is not None:
             self._retrier.forget_removed_records()
 
@@ -507,13 +488,10 @@ class Dispatcher:
         """Call this in the context of the caller of ``close``."""
         if (caller := self.calling_entry) is not None:
             self._closers.add(caller)
-        self._cancel_at = min(self._cancel_at, clock.now() + SHORT_DRAIN_S)
-        self._end(0.0 if self._closers else SHORT_DRAIN_S)
+        self._cancel_at = min(self._cancel_at, clock.now() + CANCEL_AFTER_S)
+        self._end()
 
     async def wait_for_handlers(self) -> None:
         """Once ``run`` is ending: waits for all handlers but those that have called ``close``."""
-        boxes = self._boxes
-        while not boxes.is_drained(boxes.windows, clock.now()):
-            if self._closers and boxes.running.keys() <= self._closers:
-                return
+        while not self._boxes.running.keys() <= self._closers:
             await self.wait_for_change()

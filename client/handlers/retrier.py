@@ -17,6 +17,7 @@ from ..positions import TopicPartition
 from .failure_log import FailureLog, describe_error, log
 from .mailboxes import Entry, Mailboxes
 from .retries import Retries, RetryPolicy
+from .waits import Waits
 
 # The pause before another try to store a letter.
 STORE_AGAIN_S = 2.0
@@ -58,6 +59,7 @@ class Retrier:
         self,
         safety: Safety,
         boxes: Mailboxes,
+        waits: Waits,
         on_change: Callable[[bool], None],
         on_error: Callable[[BaseException], None],
     ) -> None:
@@ -66,9 +68,9 @@ class Retrier:
         self._is_prepared = False
         self._preparing = asyncio.Lock()
         self._group, self._topic, self._letters, self._boxes = safety.group, safety.topic, safety.letters, boxes
+        self._waits, self._first_delay_s = waits, safety.policy.delays_s[0]
         self._on_change, self._on_error = on_change, on_error
         self._timer: clock.Timer | None = None
-        self._timer_at = math.inf
         self._storing: dict[Entry, asyncio.Task[None]] = {}
         self._failures = FailureLog(logging.WARNING, "calls of the handler have failed")
         self._given_up = FailureLog(logging.ERROR, "records have become dead letters")
@@ -78,63 +80,62 @@ class Retrier:
         self._warned_at: float | None = None
         telemetry.OUTAGE_TIME.add_source(self._outage_samples)
 
+    @property
+    def has_records(self) -> bool:
+        """Whether a record waits for a retry, or for its letter."""
+        return bool(self.rule.failing or self._storing)
+
     def on_failure(self, entry: Entry, error: Exception) -> bool:
         """The record waits for a retry, or becomes a dead letter. False if its error must end ``run`` instead."""
-        boxes, rule = self._boxes, self.rule
-        is_alone = all(other is entry or other in rule.failing for other in boxes.running)
+        running, rule = self._boxes.running, self.rule
+        is_alone = all(other is entry or other.failing is not None for other in running)
         if isinstance(error, RejectError):
-            self._give_up(entry, error, rule.on_given_up(entry, is_rejected=True))
-        elif not rule.on_failure(entry, boxes.running[entry], clock.now(), is_alone=is_alone):
+            rule.forget(entry)
+            self._give_up(entry, error, 1 if entry.failing is None else entry.failing.calls + 1)
+        elif not rule.on_failure(entry, running[entry], clock.now(), is_alone=is_alone):
             self._wait_for_retry(entry, error)
         elif self.must_end:
             return False
         else:
-            self._give_up(entry, error, rule.on_given_up(entry))
+            rule.on_letter(entry)
+            self._give_up(entry, error, entry.failing.calls)
         return True
 
     def _wait_for_retry(self, entry: Entry, error: Exception) -> None:
-        boxes, rule = self._boxes, self.rule
-        is_repeat = rule.failing[entry].calls > 1
-        boxes.end_call(entry)
-        boxes.wait_for_retry(entry, is_stuck=is_repeat)
+        is_repeat = entry.failing.calls > 1
+        self._boxes.end_call(entry)
+        if not is_repeat:  # not paced, or a healthy key's mishap would wait behind all records of an outage
+            self._waits.add(entry, self._first_delay_s)
         self._last_error = f"{entry}: {describe_error(error)}"
         text = f"the handler of {entry} has failed, and the record will be retried"
-        self._failures.add(text, error, is_repeat=is_repeat or rule.is_outage)
+        self._failures.add(text, error, is_repeat=is_repeat or self.rule.is_outage)
+        if self.rule.needs_success(entry.failing) and self._boxes.admit_probe(entry.window):
+            self._on_change(True)
 
     def on_retry_begun(self, entry: Entry) -> None:
-        self.rule.on_retry_begun(entry)
+        self.rule.on_retry_begun(entry.failing)
         telemetry.RETRIES.add(1, self._group, entry.window.tp.topic)
-
-    # Waiting
 
     def set_timer(self) -> None:
         """Call this after each call's end, while records are failing."""
-        at = min(self.rule.due_at, self.rule.probe_at)
-        if at < self._timer_at:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer_at, self._timer = at, clock.Timer(at, self._on_timer)
+        if (at := self.rule.due_at) < math.inf:
+            self._timer = clock.call_by(at, self._on_timer, self._timer)
 
     def _on_timer(self) -> None:
-        now, has_room = max(clock.now(), self._timer_at), False
-        self._timer_at, self._timer = math.inf, None
-        for entry in self.rule.pop_due(now):
+        for entry in self.rule.pop_due(clock.now() + 2 * clock.EARLY_S):
             self._boxes.retry(entry)
-        if self.rule.probe_at <= now:
-            self.rule.on_probe(now)
-            has_room = self._boxes.admit_probes()
-        self._on_change(has_room)
+        self._on_change(False)
 
     # Dead letters
 
     def _give_up(self, entry: Entry, error: Exception, calls: int) -> None:
-        self._boxes.end_call(entry)
+        self._boxes.sending[entry] = clock.now()  # a stop waits for the first try, or it would repeat the letter
         task = self._storing[entry] = asyncio.create_task(self._store_letter(entry, error, calls))
         task.add_done_callback(lambda _: self._on_letter_stored(entry, task))
 
     async def _store_letter(self, entry: Entry, error: Exception, calls: int) -> None:
         while not await self.try_to_store_letter(entry.window.tp, entry.fetched, error, calls):
-            self._boxes.wait_for_retry(entry, is_stuck=True)
+            self._boxes.end_call(entry)
             self._on_change(False)
             await clock.sleep(STORE_AGAIN_S)
 
@@ -172,7 +173,7 @@ class Retrier:
         if task.cancelled() or entry.record is None:  # its partition is removed
             return
         if (error := task.exception()) is not None:
-            self._boxes.wait_for_retry(entry, is_stuck=True)
+            self._boxes.fail(entry)
             self._on_error(error)
         else:
             self._on_change(self._boxes.finish(entry))

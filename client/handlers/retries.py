@@ -12,24 +12,21 @@ The reasons are in docs/design/groups.md#retries-and-outages.
 from __future__ import annotations
 
 import math
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
 import msgspec
 
-from .mailboxes import Entry
+from .mailboxes import Entry, Window
 
-# It is an outage while more than ``FAILED_MAX`` of the last ``SAMPLE`` records have failed, and not succeeded since.
-SAMPLE, FAILED_MAX = 100, 10
+# It is an outage if more than this many records fail, and more than one in this many records or keys.
+FEW = 10
 # The time between two retries in an outage.
 PACE_S = 0.1
-# After this long without a call of another record, the evidence that there is must do.
+# After this long without a call of another record, a failure counts without a further success.
 QUIET_S = 2.5
-# The time between two records that pass a full window, after a failure and after a success.
-PROBE_S, PROBE_AFTER_SUCCESS_S = 1.0, 0.1
-# A window is mostly unfinished from this share on. A handler that skips half of its records leaves more.
-UNFINISHED_SHARE = 1 / 3
 
 
 class RetryPolicy(NamedTuple):
@@ -45,35 +42,42 @@ class Failing(msgspec.Struct):
 
     since: float  # the end of its first call
     counted_at: float  # the end of the last call that has counted as an attempt
-    counted_call: int = 1  # the number of that call
     calls: int = 1
     attempts: int = 1
     counts: bool = False  # whether the call that runs will count
 
 
 class Retries:
-    """Learns how each call has ended. A failed record waits here until ``pop_due`` returns it."""
+    """Learns how each call has ended. From its second failure on, a record waits here until ``pop_due`` returns it."""
 
     def __init__(self, policy: RetryPolicy) -> None:
         self.failing: dict[Entry, Failing] = {}  # the longest failing first
         self._policy = policy
         self._due: list[tuple[float, int, Entry]] = []  # a heap
         self._records = 0  # how many first calls have ended
-        self._sampled: dict[Entry, int] = {}  # the failed ones of the sample, with their places in that count
-        # The records that follow a dead letter in its mailbox, with the number of letters in a row before them.
-        self._after_letters: dict[Entry, int] = {}
-        self._success_began = self._success_ended = -math.inf
-        self._new_failure_began = self._new_failure_ended = -math.inf  # of first calls
-        self._counted_at = self._paced_at = self._probed_at = -math.inf
-        self._is_recovering = False  # the last retry has succeeded
+        self._recent: OrderedDict[Entry, int] = OrderedDict()  # failing, or letters; with their places in that count
+        self._letter_keys: deque[tuple[Window, bytes]] = deque(maxlen=FEW)  # one for each letter, until it succeeds
+        self._working_keys: set[object] = set()  # those that have succeeded while ``_letter_keys`` is full
+        self._success_began = self._success_ended = self._new_failure_began = self._paced_at = -math.inf
+        self._is_recovering = False  # the last paced retry has succeeded
 
     @property
     def is_outage(self) -> bool:
-        """Whether too many of the recent records fail to take them for bad ones."""
-        sampled = self._sampled
-        while sampled and next(iter(sampled.values())) <= self._records - SAMPLE:
-            del sampled[next(iter(sampled))]
-        return len(sampled) > FAILED_MAX and not self._policy.must_end
+        """Whether too many records or keys fail to take them for bad ones."""
+        return not self._policy.must_end and (self._count_recent_failures() > FEW or self._are_keys_down())
+
+    def _count_recent_failures(self) -> int:
+        """Those of the last 100 records, and older ones while they are over a tenth of all records since."""
+        recent = self._recent
+        while recent and self._records - next(iter(recent.values())) >= FEW * max(FEW, len(recent)):
+            recent.popitem(last=False)
+        return len(recent)
+
+    def _are_keys_down(self) -> bool:
+        """Letters have not helped their keys, and over a tenth of all keys fail. Each fails only its first record."""
+        if len(self._letter_keys) < FEW or len(self._working_keys) >= FEW * len(self.failing):
+            return False
+        return any(key in window.newest for window, key in self._letter_keys)
 
     def undecided_since(self) -> float | None:
         """The first failure of the oldest record that has had ``max_attempts`` calls, and is still retried."""
@@ -83,73 +87,65 @@ class Retries:
         if began > self._success_began:
             self._success_began = began
         self._success_ended = now
-        if self._after_letters:
-            self._after_letters.pop(entry, None)
-        if self.failing and self.failing.pop(entry, None) is not None:
-            self._sampled.pop(entry, None)
-            self._is_recovering = True
-        else:
+        if entry.failing is None:
             self._records += 1
+        else:
+            self._is_recovering |= entry.failing.calls > 1
+            self.forget(entry)
+        if keys := self._letter_keys:
+            if (key := (entry.window, entry.key)) in keys:
+                self._letter_keys = deque((other for other in keys if other != key), FEW)
+                self._working_keys.clear()
+            elif len(keys) == FEW and len(self._working_keys) < FEW * len(self.failing):
+                self._working_keys.add(entry.number if entry.key is None else key)
 
-    def on_retry_begun(self, entry: Entry) -> None:
+    def on_retry_begun(self, failing: Failing) -> None:
         """A success proves that an earlier outage is over. So only the calls after it have another cause to fail."""
-        failing = self.failing[entry]
         failing.counts = self._success_began > failing.counted_at and not self.is_outage
 
     def on_failure(self, entry: Entry, began: float, now: float, *, is_alone: bool) -> bool:
-        """Returns whether the record is bad: then call ``on_given_up``. ``is_alone``: no first call is running."""
-        if (failing := self.failing.get(entry)) is None:
-            failing = self.failing[entry] = Failing(now, now)
+        """Returns whether the record is bad: then call ``on_letter``. ``is_alone``: no first call is running."""
+        policy = self._policy
+        if (failing := entry.failing) is None:
+            if not self.failing and not self._count_recent_failures():  # the earlier trouble is over
+                self._letter_keys.clear()
+                self._working_keys.clear()
+            self.failing[entry] = entry.failing = Failing(now, now)
             self._records += 1
-            self._sampled[entry] = self._records
-            self._new_failure_began, self._new_failure_ended = max(self._new_failure_began, began), now
-            self._counted_at = now
-        else:
-            failing.calls += 1
-            self._is_recovering = False
-            if failing.counts:
-                failing.attempts += 1
-                failing.counted_call, failing.counted_at = failing.calls, now
-                self._counted_at = now
-        if self._policy.must_end:
-            if failing.calls >= self._policy.max_attempts:
+            self._recent[entry] = self._records
+            self._new_failure_began = max(self._new_failure_began, began)
+            return False
+        self.failing[entry], self._is_recovering = failing, False
+        failing.calls += 1
+        # No record may come for a long time. This one has failed before and after a success, and the newest is one.
+        is_quiet = is_alone and failing.attempts > 1 and now - self._success_ended >= QUIET_S
+        counts = failing.counts or (is_quiet and self._success_began >= self._new_failure_began)
+        if policy.must_end or (counts and not self.is_outage):
+            failing.attempts, failing.counted_at = failing.attempts + 1, now
+            if failing.attempts >= policy.max_attempts:
                 return True
-        elif not self.is_outage and self._is_bad(failing, now, is_alone) and not self._may_be_skipping(entry):
-            return True
-        delays_s = self._policy.delays_s
-        heappush(self._due, (now + delays_s[min(failing.calls, len(delays_s)) - 1], entry.number, entry))
+        heappush(self._due, (now + policy.delays_s[min(failing.calls, len(policy.delays_s)) - 1], entry.number, entry))
         return False
 
-    def _is_bad(self, failing: Failing, now: float, is_alone: bool) -> bool:
-        if failing.attempts >= self._policy.max_attempts and self._success_ended >= self._new_failure_ended:
-            return True
-        # No record may come for a long time. The record has failed before and after a success, and the newest is one.
-        is_quiet = is_alone and now - self._success_ended >= QUIET_S
-        has_failed_enough = failing.attempts > 1 and failing.calls > failing.counted_call
-        is_proven = has_failed_enough and self._success_began >= self._new_failure_began
-        return is_quiet and is_proven and failing.calls >= self._policy.max_attempts
+    def needs_success(self, failing: Failing) -> bool:
+        """Whether only the success of another record can make this one's next failure count."""
+        return not self._policy.must_end and (self._success_began <= failing.counted_at or self.is_outage)
 
-    def _may_be_skipping(self, entry: Entry) -> bool:
-        """The sample has no records that wait behind failed ones. So it misleads if the handler skips by key."""
-        window = entry.window
-        is_mostly_unfinished = window.unfinished >= UNFINISHED_SHARE * len(window.entries)
-        return is_mostly_unfinished and sum(self._after_letters.values()) >= FAILED_MAX
+    def on_letter(self, entry: Entry) -> None:
+        """The record was taken for a bad one. It stays a recent failure, because that may have been wrong."""
+        del self.failing[entry]
+        if entry.key is not None:
+            self._letter_keys.append((entry.window, entry.key))
 
-    def on_given_up(self, entry: Entry, *, is_rejected: bool = False) -> int:
-        """Returns the number of the record's calls. A rejected record says nothing about an outage."""
-        failing, letters = self.failing.pop(entry, None), self._after_letters.pop(entry, 0)
-        if is_rejected:
-            self._sampled.pop(entry, None)
-        elif entry.following is not None:
-            self._after_letters[entry.following] = letters + 1
-        return (0 if failing is None else failing.calls) + is_rejected
+    def forget(self, entry: Entry) -> None:
+        """The record's failures say nothing about an outage any more. It keeps its attempts."""
+        self.failing.pop(entry, None)
+        self._recent.pop(entry, None)
 
     def forget_removed_records(self) -> None:
         """Call this after ``Mailboxes.remove``. The partition's next reader counts from the start."""
         for entry in [entry for entry in self.failing if entry.record is None]:
-            del self.failing[entry]
-            self._sampled.pop(entry, None)
-        self._after_letters = {entry: count for entry, count in self._after_letters.items() if entry.record is not None}
+            self.forget(entry)
         self._due = [row for row in self._due if row[2].record is not None]
         heapify(self._due)
 
@@ -166,15 +162,3 @@ class Retries:
         while self.due_at <= now:
             self._paced_at = now
             yield heappop(self._due)[2]
-
-    @property
-    def probe_at(self) -> float:
-        """When a record should pass a full window, because only its call can show that the handler works."""
-        has_succeeded = self._success_ended >= self._new_failure_ended
-        is_shown = has_succeeded and self._success_began > self._counted_at and not self.is_outage
-        if not self.failing or is_shown or self._policy.must_end:
-            return math.inf
-        return self._probed_at + (PROBE_AFTER_SUCCESS_S if has_succeeded else PROBE_S)
-
-    def on_probe(self, now: float) -> None:
-        self._probed_at = now

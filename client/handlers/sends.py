@@ -47,13 +47,12 @@ class HandlerSends:
     def look(self, now: float) -> None:
         """Call this about once a second. A partition that is given up does not wait out an outage of the producer."""
         for entry, since in list(self._boxes.sending.items()):
-            if now >= max(entry.window.until, since + SENDS_S):
+            if entry.window.is_closed and now >= since + SENDS_S:
                 self.give_up(entry)
             else:
                 entry.work.hurry()
 
     def give_up(self, entry: Entry) -> None:
         """Leaves the record unfinished."""
-        del self._boxes.sending[entry]
         entry.work.dismiss()
         self._boxes.fail(entry)

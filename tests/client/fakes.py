@@ -31,6 +31,7 @@ class FakeCluster(Cluster):
         self.refusals: dict[TopicPartition, int] = {}
         self.committed: dict[TopicPartition, int] = {}
         self.committed_epochs: dict[TopicPartition, int] = {}
+        self.committed_metadata: dict[TopicPartition, str] = {}
         self.commits: list[dict[TopicPartition, int]] = []
         self.refreshes = 0
         self.coordinator = 1
@@ -192,11 +193,11 @@ class FakeCluster(Cluster):
         }
         if not code:
             self.committed |= news
-            self.committed_epochs |= {
-                TopicPartition(topic.name, partition.partition_index): partition.committed_leader_epoch
-                for topic in request.topics
-                for partition in topic.partitions
-            }
+            for topic in request.topics:
+                for partition in topic.partitions:
+                    tp = TopicPartition(topic.name, partition.partition_index)
+                    self.committed_epochs[tp] = partition.committed_leader_epoch
+                    self.committed_metadata[tp] = partition.committed_metadata or ""
             self.commits.append(news)
         return apis.OffsetCommitResponse(
             topics=[
@@ -223,6 +224,7 @@ class FakeCluster(Cluster):
                         partition_index=tp.partition,
                         committed_offset=-1 if code else offset,
                         committed_leader_epoch=-1 if code else self.committed_epochs.get(tp, -1),
+                        metadata=self.committed_metadata.get(tp, ""),
                         error_code=code,
                     )
                 ],

@@ -13,7 +13,7 @@ from logeion.client.aio import safety, subscriber
 from logeion.client.errors import DeadlineError, RejectError
 from logeion.client.handlers import mailboxes
 from logeion.client.handlers.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
-from logeion.client.handlers.mailboxes import WINDOW_RECORDS
+from logeion.client.handlers.mailboxes import WINDOW_BITS
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire.errors import ConfigError, RebalanceInProgressError
 from tests.client.fakes import HEARTBEAT
@@ -124,8 +124,7 @@ async def test_a_rejected_record_is_a_letter_at_once_and_many_of_them_are_no_out
 @pytest.mark.parametrize("among", [3, 500, 10**9])
 @on_a_fake_clock
 async def test_an_outage_makes_no_letter_and_few_calls_and_takes_bounded_memory(among, letters, monkeypatch, caplog):
-    monkeypatch.setattr(mailboxes, "WINDOW_RECORDS", 200)
-    monkeypatch.setattr(mailboxes, "PROBE_RECORDS", 20)
+    monkeypatch.setattr(mailboxes, "WINDOW_BITS", 200)
     broker, service = Broker(), Service(lambda _: is_down and len(service.done) >= 50)
     broker.add(keys(600, among))
     is_down = True
@@ -165,7 +164,7 @@ async def test_all_records_of_one_bad_key_become_letters_while_other_keys_succee
 @on_a_fake_clock
 async def test_records_pass_a_full_window_to_show_that_the_handler_works(letters):
     broker, service = Broker(), Service(lambda record: record.offset == 0)
-    broker.add("a" * (WINDOW_RECORDS + 300) + "bcdefgh")
+    broker.add("a" * (WINDOW_BITS + 300) + "bcdefgh")
     async with running(broker.consume(), service):
         await until(lambda: letters.stored, 10)
 

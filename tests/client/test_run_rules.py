@@ -20,7 +20,7 @@ from logeion.client import clock, instance, telemetry
 from logeion.client.aio import handler_tasks, subscriber
 from logeion.client.aio.subscriber import Subscriber, transaction_source_for
 from logeion.client.errors import ArgumentError, DeadlineError
-from logeion.client.handlers.mailboxes import WINDOW_RECORDS
+from logeion.client.handlers.mailboxes import WINDOW_BITS
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic, raw_topic
 from logeion.wire import apis
@@ -199,7 +199,7 @@ async def test_a_stuck_record_stops_its_partition_alone_and_a_warning_names_it(c
     broker.add("-" * 3000)
     async with running(broker.consume(), work, 200):
         await pass_time(LONG_S)
-        assert max(work.begun[0]) in range(WINDOW_RECORDS - 1, WINDOW_RECORDS + 5)
+        assert max(work.begun[0]) in range(WINDOW_BITS - 1, WINDOW_BITS + 5)
         broker.add("a", B)
         await until(lambda: work.ended[1], 0.1)
         (warning,) = caplog.messages
@@ -433,7 +433,7 @@ async def test_the_block_of_a_full_window_does_not_outlive_a_rebalance(error):
     broker, work = Broker(), Work({(0, 0): 8.0})
     broker.add("aa" + "-" * 2500)
     async with running(broker.consume(), work, 200):
-        await until(lambda: len(work.ended[0]) == WINDOW_RECORDS - 2)
+        await until(lambda: len(work.ended[0]) == WINDOW_BITS - 2)
         broker.codes[HEARTBEAT] = [error.code]
         await until(lambda: broker.committed == {A: 2502}, 20)
 

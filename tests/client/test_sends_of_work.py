@@ -18,7 +18,6 @@ import logeion.aio
 import logeion.testing
 from logeion.client.aio.subscriber import Subscriber, to_topic_objects
 from logeion.client.consumer import member
-from logeion.client.handlers import dispatcher
 from logeion.client.handlers import sends as handler_sends
 from logeion.client.queues import job_sends
 from logeion.compat.kafka import KafkaConsumer, KafkaProducer
@@ -74,7 +73,6 @@ def stuck(far):
 def short_waits(monkeypatch):
     for module in (member, handler_sends, logeion.client.aio.queue):
         monkeypatch.setattr(module, "SENDS_S", 0.2)
-    monkeypatch.setattr(dispatcher, "DRAIN_S", 0.2)
 
 
 def output(record):

@@ -153,6 +153,7 @@ class Network(FakeCluster):
     def __init__(self, world: World) -> None:
         super().__init__(a=PARTITIONS)
         self.world, self.logs, self.committed = world, world.log.logs, world.log.committed
+        self.committed_metadata = world.log.committed_metadata
         self._lines: dict[str, asyncio.Lock] = {}
         self.left = False  # whether the request to leave the group is sent
         self.cut_until = 0.0
