@@ -186,9 +186,9 @@ sim-group: install
 	echo classic consumer | xargs -n 1 -P 2 $(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol
 
 sim-consumer: install
-	$(PY) -m tests.sim.consumer_world --start $(SEED) --seeds $(SEEDS)
-	$(PY) -m tests.sim.handler_world --start $(SEED) --seeds $(SEEDS)
-	$(PY) -m tests.sim.retry_world --start $(SEED) --seeds $(SEEDS)
+	$(PY) -m tests.sim.consumer_world --start $(SEED) --seeds $(SEEDS) --jobs 2
+	$(PY) -m tests.sim.handler_world --start $(SEED) --seeds $(SEEDS) --jobs 2
+	$(PY) -m tests.sim.retry_world --start $(SEED) --seeds $(SEEDS) --jobs 2
 
 sim-raft: install
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)

@@ -93,15 +93,15 @@ class ReadProgress:
         """Notes that the records which the program has not got will be fetched again."""
         self.on_batches_fetched(max(self.handed, self.gathered), -1)
 
-    def without_records_from(self, offset: int, ahead: FinishedList | None) -> ReadProgress:
+    def without_records_from(self, offset: int) -> ReadProgress:
         """A copy for reading again from ``offset``. What is reported to this one later does not count for it."""
         anew = copy.copy(self)
         anew._reached, anew._fetched, anew._skipped, anew._skips = self.committable_offset, (-1, -1), (-1, -1), set()
         if self.finished > offset:
             anew._reached = anew.finished = offset
         anew.handed = anew.gathered = anew.finished
-        anew.unfinished, anew.ahead = None, ahead
-        anew.asked = min(self.asked, max(anew.finished, -1 if ahead is None else ahead.end))
+        anew.unfinished = None
+        anew.asked = min(self.asked, max(anew.finished, -1 if self.ahead is None else self.ahead.end))
         return anew
 
     def mark_skipped(self, offset: int) -> None:

@@ -468,8 +468,7 @@ class Consumer[K, V](Collectable):
         The commit is also made during a rebalance; a warning is logged if it fails. ``on_revoked`` may take up to
         ``max_poll_interval_ms``. A second ``close`` does nothing.
 
-        During ``run`` it first does what ``stop`` does, but begins records for only 5 seconds. It also waits for the
-        running handlers.
+        During ``run`` it first does what ``stop`` does, and waits for the running handlers.
         """
         handlers_s = CANCEL_AFTER_S + self._core.handler_limit_s if self._core._is_running else 0.0
         self._close(CLOSE_S + self._callbacks_s + handlers_s)

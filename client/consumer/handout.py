@@ -436,11 +436,15 @@ class Handout[K, V]:
         return self.lacking is not None or self.dead is not None or self._next_decode_error is not None
 
     def rewind(self, tp: TopicPartition, progress: ReadProgress, offset: int) -> None:
-        """Fetches a partition again from its oldest unfinished record, unless the consumer has lost it."""
+        """Fetches a partition again from its oldest unfinished record, unless the consumer has lost it.
+
+        The records that ``run`` has finished beyond it stay finished, also for the last commit of ``close``.
+        """
         before = self._consumer.at(tp)
-        if before is not None and before.progress is progress and not before.gone:
-            ahead = progress.list_finished_records(progress.commit_base, before.epochs)
-            self.refetch_from(before, offset).progress = progress.without_records_from(offset, ahead)
+        if before is not None and before.progress is progress:
+            progress.ahead = progress.list_finished_records(progress.commit_base, before.epochs)
+            if not before.gone:
+                self.refetch_from(before, offset).progress = progress.without_records_from(offset)
 
     def _current_position_for(self, position: Position) -> Position | None:
         """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""

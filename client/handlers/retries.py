@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from heapq import heapify, heappop, heappush
 from typing import NamedTuple
 
@@ -79,6 +79,11 @@ class Retries:
             return False
         return any(key in window.newest for window, key in self._letter_keys)
 
+    def _keep_letter_keys(self, is_kept: Callable[[Window, bytes], bool]) -> None:
+        self._letter_keys = deque((key for key in self._letter_keys if is_kept(*key)), FEW)
+        if len(self._letter_keys) < FEW:
+            self._working_keys.clear()
+
     def undecided_since(self) -> float | None:
         """The first failure of the oldest record that has had ``max_attempts`` calls, and is still retried."""
         return next((its.since for its in self.failing.values() if its.calls >= self._policy.max_attempts), None)
@@ -94,8 +99,7 @@ class Retries:
             self.forget(entry)
         if keys := self._letter_keys:
             if (key := (entry.window, entry.key)) in keys:
-                self._letter_keys = deque((other for other in keys if other != key), FEW)
-                self._working_keys.clear()
+                self._keep_letter_keys(lambda *other: other != key)
             elif len(keys) == FEW and len(self._working_keys) < FEW * len(self.failing):
                 self._working_keys.add(entry.number if entry.key is None else key)
 
@@ -107,9 +111,8 @@ class Retries:
         """Returns whether the record is bad: then call ``on_letter``. ``is_alone``: no first call is running."""
         policy = self._policy
         if (failing := entry.failing) is None:
-            if not self.failing and not self._count_recent_failures():  # the earlier trouble is over
-                self._letter_keys.clear()
-                self._working_keys.clear()
+            if not self.failing and not self._count_recent_failures():  # keys that have not come again are forgotten
+                self._keep_letter_keys(lambda window, key: key in window.newest)
             self.failing[entry] = entry.failing = Failing(now, now)
             self._records += 1
             self._recent[entry] = self._records

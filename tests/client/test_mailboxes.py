@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import math
-
-from logeion.client.handlers.mailboxes import RECORD_BYTES, STEP_RECORDS, WINDOW_RECORDS, Entry, Mailboxes
+from logeion.client.handlers.mailboxes import RECORD_BYTES, STEP_RECORDS, WINDOW_BITS, Entry, Mailboxes
 from logeion.client.positions import TopicPartition
 from logeion.client.progress import ReadProgress
 from logeion.wire.records import Record
@@ -74,16 +72,15 @@ def test_a_commit_passes_gaps_in_offsets():
     assert boxes.end(0) == 1_000_000
 
 
-def test_a_full_window_blocks_its_partition_alone_until_it_has_room_for_a_step():
-    boxes = Boxes()
-    boxes.put("-" * (WINDOW_RECORDS - 1))
-    assert boxes.room(A) == 1 and boxes.room(B) == STEP_RECORDS
+def test_a_window_takes_20_000_offsets_of_any_pattern_and_then_blocks_its_partition_alone():
+    boxes = Boxes(concurrency=3)
+    boxes.put("-" * (WINDOW_BITS - 1))
+    assert not boxes.blocked and boxes.room(A) == STEP_RECORDS
     boxes.put("-")
     boxes.put("-", B)
-    boxes.begin()
-    boxes.end(*range(1, STEP_RECORDS - 1), 0)
-    assert boxes.blocked == {A}
-    assert boxes.finish(boxes.entry(STEP_RECORDS - 1)) and not boxes.blocked
+    assert boxes.blocked == {A} and boxes.begin() == [0, 1, 2]
+    assert not boxes.finish(boxes.entry(1))
+    assert boxes.finish(boxes.entry(0)) and not boxes.blocked
 
 
 def test_a_partition_may_exceed_its_share_of_the_bytes_until_the_limit_is_reached():
@@ -101,30 +98,26 @@ def test_a_partition_may_exceed_its_share_of_the_bytes_until_the_limit_is_reache
     assert boxes.blocked == {A}
 
 
-def test_a_drain_begins_only_the_holes_and_only_in_time():
+def test_a_closed_partition_begins_nothing_and_stays_blocked_until_it_is_removed():
     boxes = Boxes(concurrency=2)
     boxes.put("aaabc")
     assert boxes.begin() == [0, 3]
-    boxes.drain([A], until=5.0)
-    boxes.end(0, 3)
-    assert not boxes.is_drained([A], 1.0) and boxes.is_drained([A], 5.0)
-    assert boxes.begin(1.0) == [1]
-    assert not boxes.is_drained([A], 9.0)
-    assert boxes.end(1) == 2
-    assert boxes.begin(5.0) == [] and boxes.blocked == {A}
-    assert boxes.remove(A).offset == 2
+    boxes.close([A])
+    assert boxes.end(0, 3) == 1
+    assert boxes.begin() == [] and boxes.blocked == {A}
+    boxes.remove(A)
     assert boxes.is_empty and not boxes.blocked
 
 
-def test_after_a_failure_only_earlier_records_of_that_partition_begin():
+def test_after_a_failure_no_record_of_that_partition_begins():
     boxes = Boxes()
-    boxes.put("aabbcc")
-    assert boxes.begin() == [0, 2, 4]
+    boxes.put("aabb")
+    boxes.put("aa", B)
+    assert boxes.begin() == [0, 2, 0]
     boxes.fail(boxes.entry(2))
-    boxes.drain([A], math.inf)
-    boxes.end(0, 4)
-    assert boxes.begin() == [1]
-    assert boxes.end(1) == 2 and boxes.is_drained([A], 0.0)
+    boxes.end(0)
+    boxes.end(0, tp=B)
+    assert [boxes.begin(), boxes.windows[A].running] == [[1], 0]
 
 
 def test_a_paused_partition_begins_nothing_until_it_is_resumed():

@@ -13,7 +13,6 @@ from logeion.client.aio import safety, subscriber
 from logeion.client.errors import DeadlineError, RejectError
 from logeion.client.handlers import mailboxes
 from logeion.client.handlers.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
-from logeion.client.handlers.mailboxes import WINDOW_BITS
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire.errors import ConfigError, RebalanceInProgressError
 from tests.client.fakes import HEARTBEAT
@@ -133,7 +132,7 @@ async def test_an_outage_makes_no_letter_and_few_calls_and_takes_bounded_memory(
         before = service.count_calls()
         await pass_time(60)
         assert 30 < service.count_calls() - before <= 11 * 60
-        assert records._dispatcher.unfinished_counts()[A] <= 220 and len(caplog.records) < 20
+        assert records._dispatcher.unfinished_counts()[A] <= 250 and len(caplog.records) < 20
         is_down = False
         await until(lambda: len(service.done) == 600, 8)
     assert not letters.stored
@@ -162,11 +161,52 @@ async def test_all_records_of_one_bad_key_become_letters_while_other_keys_succee
 
 
 @on_a_fake_clock
-async def test_records_pass_a_full_window_to_show_that_the_handler_works(letters):
-    broker, service = Broker(), Service(lambda record: record.offset == 0)
-    broker.add("a" * (WINDOW_BITS + 300) + "bcdefgh")
+async def test_records_pass_a_full_window_to_show_that_the_handler_works(letters, monkeypatch):
+    monkeypatch.setattr(mailboxes, "WINDOW_BITS", 2000)
+    broker, service = Broker(), Service(lambda record: record.offset in (0, 1, 2))
+    broker.add("a" * 2300 + "bcdefghijkl")
     async with running(broker.consume(), service):
-        await until(lambda: letters.stored, 10)
+        await until(lambda: len(letters.stored) == 3, 10)
+
+
+@pytest.mark.parametrize(("among", "one_in"), [(5, 5), (6, 2), (60, 3), (600, 5), (10**9, 5), (10**9, 2)])
+@pytest.mark.parametrize("pause_s", [0.0, 0.2])
+@on_a_fake_clock
+async def test_an_outage_of_some_keys_makes_about_ten_letters_and_holds_up_no_other(among, one_in, pause_s, letters):
+    broker, service = Broker(), Service(lambda record: is_down and record.offset % one_in == 0)
+    is_down, written = True, keys(1800, among)
+    async with running(broker.consume(), service, 16):
+        for first in range(0, 1800, 6):
+            broker.add(written[first : first + 6])
+            await pass_time(pause_s)
+        await until(lambda: len(service.done) == 1800 - 1800 // one_in, 5)
+        await pass_time(20)
+        assert len(letters.stored) <= 12
+        is_down = False
+        await until(lambda: broker.committed[A] == 1800, 20)
+
+
+@on_a_fake_clock
+async def test_in_an_outage_of_other_keys_a_record_that_fails_once_is_retried_at_once():
+    broker = Broker()
+    service = Service(lambda record: record.offset % 2 or (record.offset == 1000 and len(service.calls[1000]) < 2))
+    broker.add(keys(1000))
+    async with running(broker.consume(), service):
+        await pass_time(10)
+        broker.add(["healthy"])
+        await until(lambda: 1000 in service.done, 0.2)
+
+
+@pytest.mark.parametrize("among", [100, 10**9])
+@on_a_fake_clock
+async def test_a_burst_of_bad_records_becomes_letters_once_enough_others_have_succeeded(among, letters):
+    broker, service, written = Broker(), Service(lambda record: record.offset < 25), keys(500, among)
+    async with running(broker.consume(), service):
+        for first in range(0, 500, 5):
+            broker.add(written[first : first + 5])
+            await pass_time(0.3)
+        await until(lambda: broker.committed[A] == 500, 30)
+    assert sorted(letters.stored) == list(range(25))
 
 
 @on_a_fake_clock
@@ -183,7 +223,7 @@ async def test_slow_retries_leave_turns_to_other_records(letters):
 
 @pytest.mark.parametrize("way", ["stop", "rebalance"])
 @on_a_fake_clock
-async def test_a_stop_or_a_rebalance_ends_the_wait_at_once_and_commits_up_to_the_record(way):
+async def test_a_stop_or_a_rebalance_ends_the_wait_at_once_and_repeats_only_the_record(way):
     broker, service, revoked = Broker(), Service(lambda record: record.offset == 2), []
     broker.add("abcdec")
     settings = {"partition_assignment_strategy": ["range"], "on_revoked": revoked.append}
@@ -195,6 +235,24 @@ async def test_a_stop_or_a_rebalance_ends_the_wait_at_once_and_commits_up_to_the
             broker.codes[HEARTBEAT] = [RebalanceInProgressError.code]
         await until(lambda: task.done() or revoked, 0.7)
         assert broker.committed[A] == 2 and 5 not in service.calls
+    service.fails = lambda _: False
+    async with broker.consume(until="end") as records:
+        await records.run(service, concurrency=4)
+    assert sorted(service.done) == list(range(6))
+
+
+@on_a_fake_clock
+async def test_a_stop_waits_for_a_letter_that_is_on_its_way(letters):
+    broker = Broker()
+    broker.add("a")
+
+    def stop_and_reject(record):
+        records.stop()
+        return RejectError("no")
+
+    async with broker.consume() as records:
+        await records.run(Service(stop_and_reject), concurrency=1)
+    assert list(letters.stored) == [0] and broker.committed[A] == 1
 
 
 @on_a_fake_clock

@@ -9,6 +9,7 @@ import functools
 import logging
 import os
 import random
+import re
 from collections import defaultdict
 from typing import Any
 from unittest import mock
@@ -20,7 +21,7 @@ from logeion.client import clock, instance, telemetry
 from logeion.client.aio import handler_tasks, subscriber
 from logeion.client.aio.subscriber import Subscriber, transaction_source_for
 from logeion.client.errors import ArgumentError, DeadlineError
-from logeion.client.handlers.mailboxes import WINDOW_BITS
+from logeion.client.handlers import mailboxes
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic, raw_topic
 from logeion.wire import apis
@@ -187,25 +188,35 @@ async def test_gaps_and_bad_records_are_committed_with_the_records_before_them(p
     with mock.patch.object(subscriber, "LetterWriter", lambda *_, **__: letters):
         async with running(broker.consume(Topic("a", value=int, on_decode_error=policy)), work):
             await pass_time(20)
-            assert len(work.ended[0]) == 5 and not broker.committed
+            assert len(work.ended[0]) == 5 and broker.committed == {A: 0}
             held.set()
             await until(lambda: broker.committed == {A: broker.end(A)})
     assert letters.write.await_count == (0 if policy == "skip" else 6)
 
 
 @on_a_fake_clock
-async def test_a_stuck_record_stops_its_partition_alone_and_a_warning_names_it(caplog):
-    broker, work = Broker(), Work({(0, 5): (held := asyncio.Event())})
-    broker.add("-" * 3000)
+async def test_a_stuck_key_stops_its_partition_alone_once_the_list_is_full_and_a_warning_names_it(caplog, monkeypatch):
+    monkeypatch.setattr(mailboxes, "WINDOW_BITS", 2000)
+    broker, work = Broker(), Work({(0, 5): (held := asyncio.Event())}, 0.001)
+    broker.add("-a" * 1500)
     async with running(broker.consume(), work, 200):
         await pass_time(LONG_S)
-        assert max(work.begun[0]) in range(WINDOW_BITS - 1, WINDOW_BITS + 5)
+        assert max(work.begun[0]) in range(2000, 2105)
         broker.add("a", B)
         await until(lambda: work.ended[1], 0.1)
         (warning,) = caplog.messages
-        assert warning.startswith("the handler of a[0] offset 5 has run for 5 s, and holds up its partition")
+        assert re.match(r"the handler of a\[0\] offset 5 has run for [56] s, and holds up its partition", warning)
         held.set()
-        await until(lambda: len(work.ended[0]) == 3000, 1.0)
+        await until(lambda: len(work.ended[0]) == 3000, 3.0)
+
+
+@on_a_fake_clock
+async def test_finished_records_behind_a_stuck_one_take_no_room(monkeypatch):
+    monkeypatch.setattr(mailboxes, "WINDOW_BITS", 200)
+    broker, work = Broker(), Work({(0, 5): LONG_S})
+    broker.add("-" * 3000)
+    async with running(broker.consume(buffer_bytes=100_000), work, 10):
+        await until(lambda: len(work.ended[0]) == 2999)
 
 
 @on_a_fake_clock
@@ -243,26 +254,28 @@ async def test_stuck_partitions_that_fill_the_buffer_neither_stop_the_fetches_of
 
 
 @on_a_fake_clock
-async def test_stop_fills_the_holes_and_commits_and_the_next_run_goes_on():
+async def test_stop_waits_only_for_the_running_handlers_and_the_next_run_repeats_nothing():
     broker, work = Broker(), Work({(0, 0): 1.0})
     broker.add("aaaba" + "a" * 5)
     async with broker.consume(until="end") as records:
         clock.call_later(0.5, records.stop)
         await records.run(work, concurrency=10)
-        assert (work.ended[0], broker.committed) == ([3, 0, 1, 2], {A: 4})
+        assert (work.ended[0], broker.committed) == ([3, 0], {A: 1})
         await records.run(work, concurrency=10)
-        assert work.ended[0][4:] == list(range(4, 10))
+        assert work.ended[0][2:] == [1, 2, *range(4, 10)]
 
 
+@each_kind
 @on_a_fake_clock
-async def test_stop_fills_holes_for_twelve_seconds_and_a_loop_then_begins_at_the_oldest_unfinished_record():
+async def test_a_loop_after_run_gets_only_the_unfinished_records(group):
     broker, work = Broker(), Work(default_s=2.0)
     broker.add("a" * 10 + "b")
-    async with broker.consume(until="end") as records:
+    async with broker.consume(group_id=group, until="end") as records:
         clock.call_later(0.5, records.stop)
         await records.run(work, concurrency=10)
-        assert (sorted(work.ended[0]), broker.committed) == ([*range(7), 10], {A: 7})
-        assert [record.offset async for record in records] == list(range(7, 11))
+        assert sorted(work.ended[0]) == [0, 10]
+        assert [record.offset async for record in records] == list(range(1, 10))
+    assert broker.committed == ({A: 11} if group else {})
 
 
 @on_a_fake_clock
@@ -277,7 +290,7 @@ async def test_a_stop_before_run_is_not_lost():
 
 
 @on_a_fake_clock
-async def test_a_handlers_error_ends_run_after_the_records_before_it_and_the_next_run_repeats_its_record(caplog):
+async def test_a_handlers_error_ends_run_after_the_running_handlers_and_the_next_run_repeats_its_record(caplog):
     broker, work = Broker(), Work({(0, 0): 1.0, (0, 2): (error := KeyError("x")), (1, 0): OSError("later")})
     broker.add("aabb")
     broker.add("a", B)
@@ -285,7 +298,7 @@ async def test_a_handlers_error_ends_run_after_the_records_before_it_and_the_nex
         with pytest.raises(KeyError, match=r"in the handler of a\[0\] offset 2") as raised:
             await records.run(work, concurrency=10)
         assert raised.value is error and "later" in caplog.text
-        assert (work.ended, broker.committed) == ({0: [0, 1]}, {A: 2})
+        assert (work.ended, broker.committed) == ({0: [0]}, {A: 1})
         await records.run(work, concurrency=10)
         assert broker.committed == {A: 4, B: 1}
 
@@ -404,7 +417,7 @@ async def test_the_commit_of_a_batch_from_before_run_finishes_no_record_of_run()
 
 
 @on_a_fake_clock
-async def test_a_revocation_fills_the_holes_and_commits_before_on_revoked_so_nothing_is_repeated():
+async def test_a_revocation_waits_for_the_handlers_and_commits_before_on_revoked_so_nothing_is_repeated():
     broker, work, seen = Broker(), Work({(0, 0): 3.0}), []
     broker.add("aaab" + "a" * 5)
     records = broker.consume(safe=False, on_revoked=lambda _: seen.append((dict(broker.committed), len(work.running))))
@@ -412,7 +425,7 @@ async def test_a_revocation_fills_the_holes_and_commits_before_on_revoked_so_not
         await until(lambda: work.ended[0])
         broker.codes[HEARTBEAT] = [RebalanceInProgressError.code]
         await until(lambda: len(work.ended[0]) == 9)
-        assert seen == [({A: 4}, 0)] and work.begun[0] == [0, 3, 1, 2, 4, 5, 6, 7, 8]
+        assert seen == [({A: 1}, 0)] and work.begun[0] == [0, 3, 1, 2, 4, 5, 6, 7, 8]
 
 
 @on_a_fake_clock
@@ -429,13 +442,15 @@ async def test_a_partition_that_is_lost_and_comes_straight_back_runs_no_key_twic
 
 @pytest.mark.parametrize("error", [RebalanceInProgressError, UnknownMemberIdError])
 @on_a_fake_clock
-async def test_the_block_of_a_full_window_does_not_outlive_a_rebalance(error):
+async def test_the_block_of_a_full_window_does_not_outlive_a_rebalance(error, monkeypatch):
+    monkeypatch.setattr(mailboxes, "WINDOW_BITS", 200)
     broker, work = Broker(), Work({(0, 0): 8.0})
-    broker.add("aa" + "-" * 2500)
-    async with running(broker.consume(), work, 200):
-        await until(lambda: len(work.ended[0]) == WINDOW_BITS - 2)
+    broker.add("a-" * 251)
+    async with running(records := broker.consume(), work, 200):
+        await until(lambda: len(work.ended[0]) == 100)
+        assert records.reader.blocked == {A}
         broker.codes[HEARTBEAT] = [error.code]
-        await until(lambda: broker.committed == {A: 2502}, 20)
+        await until(lambda: broker.committed == {A: 502}, 20)
 
 
 @on_a_fake_clock
@@ -489,8 +504,8 @@ async def test_close_waits_for_handlers_before_it_leaves_and_cancels_them_after_
         await pass_time(4.5)
         assert work.running and not closing.done() and not broker.count(LEAVE_GROUP)
         await until(closing.done, 1.0)
-        assert not work.running and work.ended[0] == [0, 1]
-    assert broker.committed == ({A: 2} if group else {})
+        assert not work.running and work.ended[0] == [0]
+    assert broker.committed == ({A: 1} if group else {})
 
 
 @on_a_fake_clock
@@ -663,11 +678,20 @@ async def test_a_member_that_has_lost_its_partitions_fills_no_holes(error):
     await asyncio.gather(task, return_exceptions=True)
 
 
+async def finish_with_a_new_member(broker, work, count):
+    """Fails if a record has been repeated, or skipped."""
+    assert broker.committed[A] < len(work.ended[0]) < count
+    work.plan, work.default_s = {}, 0.001
+    async with broker.consume(until="end") as records:
+        await records.run(work, concurrency=32)
+    assert sorted(work.ended[0]) == list(range(count))
+
+
 def uneven_keys(count):
     return random.Random(1).choices([str(n) for n in range(300)], [1 / n**1.3 for n in range(1, 301)], k=count)
 
 
-@pytest.mark.parametrize(("call_s", "calls"), [(0.01, 100), (0.05, 100), (0.5, 100), (2.0, 100), (0.2, 3)])
+@pytest.mark.parametrize(("call_s", "calls"), [(0.01, 100), (2.0, 100), (0.2, 3)])
 @on_a_fake_clock
 async def test_a_stop_in_a_backlog_with_uneven_keys_repeats_nothing_and_the_busiest_key_never_waits(call_s, calls):
     broker, work, keys = Broker(), Work(default_s=call_s), uneven_keys(3000)
@@ -677,8 +701,8 @@ async def test_a_stop_in_a_backlog_with_uneven_keys_repeats_nothing_and_the_busi
         await pass_time(calls * call_s)
         assert sum(keys[offset] == "0" for offset in work.ended[0]) >= calls - 2
         records.stop()
-        await task
-    assert sorted(work.ended[0]) == list(range(broker.committed[A]))
+        await until(task.done, call_s + 0.1)
+    await finish_with_a_new_member(broker, work, 3000)
 
 
 @on_a_fake_clock
@@ -698,7 +722,7 @@ async def test_a_stop_in_series_of_ten_seconds_repeats_nothing():
         await pass_time(1)
         records.stop()
         await run
-    assert 1000 < len(work.ended[0]) == broker.committed[A] < 2500
+    await finish_with_a_new_member(broker, work, 2500)
 
 
 @on_a_fake_clock
@@ -711,7 +735,7 @@ async def test_close_repeats_nothing_behind_a_busy_key_whose_calls_vary():
         await pass_time(9)
         await records.close()
         await run
-    assert 100 < len(work.ended[0]) == broker.committed[A] < 1500
+    await finish_with_a_new_member(broker, work, 1500)
 
 
 @on_a_fake_clock

@@ -28,6 +28,8 @@ import random
 import re
 import sys
 from collections.abc import Awaitable, Callable, Iterable
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock
@@ -43,6 +45,7 @@ from logeion.client.aio.subscriber import Subscriber, to_topic_objects, transact
 from logeion.client.consumer import handout, joining
 from logeion.client.consumer.member import LAST_COMMIT_S
 from logeion.client.errors import ClosedError, DeadlineError
+from logeion.client.finished_list import Subject, parse_list
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire import apis
@@ -153,7 +156,8 @@ class Network(FakeCluster):
     def __init__(self, world: World) -> None:
         super().__init__(a=PARTITIONS)
         self.world, self.logs, self.committed = world, world.log.logs, world.log.committed
-        self.committed_metadata = world.log.committed_metadata
+        self.committed_metadata, self.committed_epochs = world.log.committed_metadata, world.log.committed_epochs
+        self.epochs, self.epoch = world.log.epochs, world.log.epoch
         self._lines: dict[str, asyncio.Lock] = {}
         self.left = False  # whether the request to leave the group is sent
         self.cut_until = 0.0
@@ -563,6 +567,15 @@ class World(logging.Handler):
                 self.violated(f"the commit of partition {tp.partition} goes back from {self.highest[tp]} to {end}")
             self.highest[tp] = end
 
+    def listed_offsets(self, tp: TopicPartition, epoch_of: Callable[[int], int]) -> set[int]:
+        """Those that the group's commit calls finished beyond its offset, if the log has records of these epochs."""
+        start = self.log.committed[tp]
+        listed = parse_list(self.log.committed_metadata.get(tp, ""), Subject(None, "g", TOPIC_ID, tp.partition, start))
+        if listed is None:
+            return set()
+        offsets = set(range(start, min(listed.end, self.log.end(tp)))).difference(listed.unfinished)
+        return {offset for offset in offsets if listed.epoch_at(offset) == epoch_of(offset)}
+
     def check_committed(self, places: Iterable[tuple[int, int]], after: str) -> None:
         ends = {tp.partition: end for tp, end in self.log.committed.items()}
         if self.trouble != "cut" and (left := sorted(place for place in places if place[1] >= ends.get(place[0], 0))):
@@ -650,17 +663,25 @@ def run_seed(seed: int, kind: type[World] = World) -> None:
         raise Violated(f"seed {seed}, {violations[0]}")
 
 
+def find_violation(run: Callable[[int], None], seed: int) -> str:
+    try:
+        run(seed)
+    except Violated as violation:
+        return str(violation)
+    return ""
+
+
 def main(run: Callable[[int], None] = run_seed, description: str | None = __doc__) -> int:
     options = argparse.ArgumentParser(description=description)
     options.add_argument("--seeds", type=int, default=2000)
     options.add_argument("--start", type=int, default=0)
+    options.add_argument("--jobs", type=int, default=1)
     chosen, failed = options.parse_args(), 0
-    for seed in range(chosen.start, chosen.start + chosen.seeds):
-        try:
-            run(seed)
-        except Violated as violation:
-            failed += 1
-            print(violation, flush=True)
+    with ProcessPoolExecutor(chosen.jobs) as pool:
+        for violation in pool.map(partial(find_violation, run), range(chosen.start, chosen.start + chosen.seeds)):
+            if violation:
+                failed += 1
+                print(violation, flush=True)
     print(f"{failed} of {chosen.seeds} seeds failed")
     return int(failed > 0)
 

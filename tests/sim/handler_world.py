@@ -36,7 +36,7 @@ from tests.sim.outputs import Outbox, Output, Refused, flush_and_go_on
 
 ROUNDS, BATCH = 6, 5
 KEYS = [b"hot", b"hot", b"hot", b"b", b"c", None]
-WINDOWS = [(4, 1), (8, 2), (2000, 100), (6, 3), (2000, 3), (3, 2), (12, 5), (2000, 1), (5, 5), (9, 1), (2, 1)]
+WINDOWS = [(4, 1), (8, 2), (20_000, 100), (6, 3), (20_000, 3), (3, 2), (12, 5), (20_000, 1), (5, 5), (9, 1), (2, 1)]
 LIMIT_S, OUTAGE_S = 30.0, 10.0
 FAULTS = ["slow", "fail", "hang", "cancel", "outage", "retention"]
 REMOVED = "lost its partitions|will be read again|was closed, and|hands out no records"
@@ -210,6 +210,7 @@ class HandlerWorld(World):
         self.previous: dict[Place, Place | None] = {}  # of each record, the one before it in its mailbox
         self.newest: dict[tuple[int, bytes], Place] = {}
         self.helpers: list[asyncio.Task[None]] = []
+        self.log.epochs = {TopicPartition("a", partition): [(0, self.log.epoch)] for partition in range(PARTITIONS)}
 
     def strikes(self, fault: str, chance: float) -> bool:
         return fault in self.faults and not self.calm and self.random.random() < chance
@@ -230,12 +231,11 @@ class HandlerWorld(World):
             is_excused = other.program is not program and (other.is_cut_off or attempt.is_cut_off)
             if (same_key or other.place == place) and not is_excused:
                 self.violated(f"two handlers of one key overlap: {other.place} and {place}")
-            if other.program is program and other.place[0] == place[0]:
-                between = {known for known in self.previous if other.place <= known <= place}
-                if len(between.difference(self.bad.values())) > mailboxes.WINDOW_RECORDS:
-                    self.violated(f"{place} begins beyond the window of {other.place}")
         if (before := self.previous[place]) is not None and not self.is_settled(before):
             self.violated(f"{place} begins before {before} of its key has finished")
+        unfinished = program.consumer._dispatcher.unfinished_counts()[TopicPartition("a", place[0])]
+        if unfinished >= mailboxes.WINDOW_BITS + mailboxes.STEP_RECORDS:
+            self.violated(f"the window of {place} has {unfinished} unfinished records")
         if len(program.attempts) >= program.concurrency:
             self.violated(f"more than {program.concurrency} handlers run")
         if not self.faults and place in self.finished:
@@ -246,7 +246,8 @@ class HandlerWorld(World):
         # Retention excuses a record that nobody works on, but not one whose member still has its partition.
         running = {attempt.place for attempt in self.attempts if not attempt.is_cut_off} - self.worked
         for tp, end in self.log.committed.items():
-            below = [place for place in self.previous if place[0] == tp.partition and place[1] < end]
+            listed = self.listed_offsets(tp, lambda _: self.log.epoch)
+            below = [at for at in self.previous if at[0] == tp.partition and (at[1] < end or at[1] in listed)]
             if passed := [place for place in below if place in running or not self.is_settled(place)]:
                 self.violated(f"unfinished records are committed: {passed}")
             if end < self.highest.get(tp, 0):
@@ -263,7 +264,7 @@ class HandlerWorld(World):
             if key is not None and value not in self.bad:
                 self.newest[tp.partition, key] = place
             offset += self.random.choice([1, 1, 1, 1, 1, 1, 4])
-        self.log.put(tp, build_batch(records, leader_epoch=-1), records[-1].offset + 1 - first)
+        self.log.put(tp, build_batch(records, leader_epoch=self.log.epoch), records[-1].offset + 1 - first)
         if self.strikes("retention", 0.15):
             self.log.starts[tp] = self.random.choice([first, self.log.end(tp)])
 
@@ -279,7 +280,7 @@ class HandlerWorld(World):
             program.task.cancel()
         elif act == "outage":
             program.cut_off(OUTAGE_S)
-        elif act == "close" or (act == "pause" and self.faults):  # a pause keeps holes open, so records are repeated
+        elif act in ("close", "pause"):
             self.helpers.append(asyncio.create_task(program.consumer.close() if act == "close" else program.pause()))
 
     async def run(self) -> None:
@@ -312,7 +313,7 @@ class HandlerWorld(World):
 def run_seed(seed: int) -> None:
     """Raises Violated."""
     window, step = WINDOWS[seed % len(WINDOWS)]
-    with mock.patch.multiple(mailboxes, WINDOW_RECORDS=window, STEP_RECORDS=step):
+    with mock.patch.multiple(mailboxes, WINDOW_BITS=window, STEP_RECORDS=step):
         consumer_world.run_seed(seed, HandlerWorld)
 
 

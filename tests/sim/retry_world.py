@@ -2,10 +2,14 @@
 
 Seeds have bad records, outages, calls that fail once, slow failures, handlers that skip or reject, hot keys, backlogs,
 one or three partitions, and letters that are refused for a while. Members are deployed anew, and killed.
+An outage hits all keys, or a fifth to a half of them. Keys are few, many or unique. Some handlers say "later".
+While no member runs, an operator may reset the group, with a tool that keeps the metadata or not. A new leader may lack
+the end of a log, also while members run.
 In a third of the seeds each call ends with a send (outputs.py), and half of the failures are refusals of that send.
 
 The judge knows which records are bad. Each record must end as handled or as a letter, in the order of its key, before
-a commit passes it. Each bad record must become a letter, and no good one, within the limits that the manual states.
+a commit passes or lists it. Only a kill, a reset or a truncation may repeat a finished one. The keys that an outage spares
+do not wait. Each bad record must become a letter, and no good one, within the limits that the manual states.
 
     python -m tests.sim.retry_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
 """
@@ -18,27 +22,34 @@ import logging
 import math
 import re
 import sys
+from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
 from logeion.client import clock
 from logeion.client.aio.subscriber import Subscriber, to_topic_objects
-from logeion.client.errors import DeadlineError, RejectError
+from logeion.client.errors import DeadlineError, RejectError, RetryLaterError
 from logeion.client.handlers import mailboxes
 from logeion.client.positions import TopicPartition
+from logeion.wire.errors import FencedLeaderEpochError
 from logeion.wire.records import Record, build_batch
 from tests.sim import consumer_world
 from tests.sim.consumer_world import PARTITIONS, PROTOCOLS, Network, ProgramError, World
 from tests.sim.outputs import Outbox
 
-WINDOWS = [(2000, 100), (2000, 100), (150, 10), (40, 5), (2000, 100)]
+WINDOWS = [(20_000, 100), (20_000, 100), (1000, 10), (200, 5), (20_000, 100)]
+UNIQUE = 10**9
 TRAFFIC_RECORDS, TRAFFIC_MAX_S, END_S = 400, 60.0, 300.0
 SEND_S = 0.01
 # What the judge allows: for each member, and in a steady service.
 GOOD_LETTERS_MAX, RETRIES_PER_S, RETRIES_AT_FIRST = 12, 11, 100
-SET_ASIDE_S, RECOVERY_S = 15.0, 10.0
-EXPECTED = "has failed, and|have failed|dead letter|end of an outage|waits for a retry any more|holds up its partition"
+SET_ASIDE_S, RECOVERY_S, SPARED_S, STOP_S = 15.0, 10.0, 5.0, 8.0
+EXPECTED = (
+    "has failed, and|have failed|dead letter|end of an outage|waits for a retry any more|holds up its partition"
+    "|has put off"
+)
+TRUNCATED = "reading continues at"
 KILLED = "lost its partitions|will be read again|was closed, and|hands out no records|could not leave"
 Place = tuple[int, int]
 
@@ -51,6 +62,9 @@ class Truth:
     key: bytes | None
     previous: Truth | None  # in its mailbox
     kind: str  # good, bad, rejected, skipped, or flaky: its first call fails
+    is_hit: bool  # by the outage
+    epoch: int
+    written_at: float
     failed_at: float = math.inf  # the end of its first failed call
     is_settled: bool = False
 
@@ -61,11 +75,26 @@ class Line(Network):
     world: RetryWorld
     member: Member
 
+    async def refresh(self, *arguments: Any, **options: Any) -> None:
+        self.epoch = self.world.log.epoch
+        await super().refresh(*arguments, **options)
+
+    async def _answer(self, api_key: int, body: Any) -> Any:
+        self.epoch = self.world.log.epoch
+        return await super()._answer(api_key, body)
+
+    def _epoch_ends(self, request: Any) -> Any:
+        if any(row.current_leader_epoch != self.epoch for row in request.topics[0].partitions):
+            raise FencedLeaderEpochError("another leader")
+        return super()._epoch_ends(request)
+
     async def _fetch(self, request: Any, by_id: bool) -> Any:
         for _ in range(10 if self.world.is_prompt else 0):
+            self.epoch = self.world.log.epoch
             if (answer := await super()._fetch(request, by_id)).responses:
                 return answer
             await asyncio.sleep(0.2)
+        self.epoch = self.world.log.epoch
         return await super()._fetch(request, by_id)
 
 
@@ -81,7 +110,7 @@ class Letters:
         await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
         if self.line.member.is_killed or self.world.random.random() < self.world.refused_letters:
             raise DeadlineError("no answer")
-        self.world.on_letter(self.line.member, self.world.truths[where.partition, fetched.offset])
+        self.world.on_letter(self.line.member, self.world.by_value[fetched.value])
         await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
 
     async def close(self) -> None: ...
@@ -93,6 +122,7 @@ class Member:
     def __init__(self, world: RetryWorld) -> None:
         self.world, self.is_killed = world, False
         self.failed_at: dict[Truth, float] = {}
+        self.failures: Counter[Truth] = Counter()
         self.good_letters = self.retries_in_outage = 0
         self.outbox = Outbox(world.sends, SEND_S) if world.sends else None
         self.line = Line(world)
@@ -102,14 +132,9 @@ class Member:
             to_topic_objects(["a"]),
             group_id="g",
             auto_commit_interval_ms=world.random.choice([300, 5000]),
-            on_assigned=self.on_assigned,
             **PROTOCOLS[world.protocol],
         )
         self.task = asyncio.create_task(self.run())
-
-    def on_assigned(self, partitions: list[TopicPartition]) -> None:
-        for tp in partitions:
-            self.world.allow_repeats(tp.partition, self.world.log.committed.get(tp, 0))
 
     async def run(self) -> None:
         async with self.outbox or contextlib.nullcontext(), self.consumer:
@@ -120,7 +145,7 @@ class Member:
         self.task.cancel()
 
     async def handle(self, record: Any) -> None:
-        world, truth = self.world, self.world.truths[record.partition, record.offset]
+        world, truth = self.world, self.world.by_value[record.value]
         world.check_start(self, truth)
         world.running[self, truth] = None
         try:
@@ -129,6 +154,7 @@ class Member:
             await asyncio.sleep(world.fail_s)
             truth.failed_at = min(truth.failed_at, clock.now())
             self.failed_at.setdefault(truth, clock.now())
+            self.failures[truth] += 1
             if self.outbox is None or world.chance(0.5):
                 raise
             self.outbox.send(is_refused=True)
@@ -149,15 +175,17 @@ class Member:
             raise RejectError("no such customer")
         call_s = world.call_s * world.random.uniform(0.5, 1.5)
         await asyncio.sleep(before_s := world.random.uniform(0, call_s))
-        if world.outage[0] <= clock.now() < world.outage[1]:
-            self.retries_in_outage += truth in self.failed_at
+        if truth.is_hit and world.outage[0] <= clock.now() < world.outage[1]:
+            if world.later_s:
+                raise RetryLaterError(after=world.later_s)
+            self.retries_in_outage += self.failures[truth] > 1
             if truth not in self.failed_at:
                 world.outage_seen_by.add(self)
             raise ProgramError
         if truth.kind == "bad" or (truth.kind == "flaky" and truth.failed_at == math.inf):
             raise ProgramError
         await asyncio.sleep(call_s - before_s)
-        if clock.now() >= world.outage[1]:
+        if truth.is_hit and clock.now() >= world.outage[1]:
             world.recovered_at = min(world.recovered_at, clock.now())
         return None
 
@@ -169,25 +197,33 @@ class RetryWorld(World):
         self.policy = None
         self.partitions, self.concurrency = draw([1, PARTITIONS]), draw([1, 8, 32, 32])
         self.rate, self.backlog, self.is_prompt = draw([1, 5, 40]), draw([0, 0, 400]), draw([True, True, False])
-        self.keys, self.hot = draw([6, 50, 1000]), draw([0.0, 0.0, 0.4])
+        self.keys, self.hot = draw([6, 50, 1000, UNIQUE]), draw([0.0, 0.0, 0.4])
         if self.hot and self.concurrency > 1:
-            self.backlog *= 2  # so the hot key has more work than a drain can finish
+            self.backlog *= 2  # so other keys get far ahead of the hot one
         self.call_s, self.fail_s = draw([0.01, 0.01, 0.05, 0.2]), draw([0.0, 0.0, 2.0])
         self.shares = {"bad": draw([0, 0.01, 0.01]), "flaky": draw([0, 0.03]), "rejected": draw([0, 0, 0.02])}
         self.skips, self.skips_by_key = draw([0, 0, 0.3, 0.5]), draw([False, True])
         self.refused_letters, self.outage_s = draw([0, 0, 0, 0.3]), draw([0, 0, 1, 8, 40])
         self.acts = draw([[], ["deploy"], ["deploy", "join", "deploy"], ["kill", "deploy"]])
+        self.acts += draw([[], [], ["reset"], ["truncate", "deploy"], ["deploy", "reset", "truncate while away"]])
+        self.hit_share, self.later_s = draw([1, 1, 1 / 5, 1 / 3, 1 / 2]), draw([0, 0, 0, 1.0, 5.0])
+        if self.hit_share < 1:
+            self.outage_s, self.skips = draw([8, 40, 40]), 0
+        self.by_value: dict[bytes, Truth] = {}  # also the truncated records
+        self.is_orderly = not any(act == "kill" or "truncate" in act for act in self.acts)
         self.outage, self.recovered_at = (math.inf, math.inf), math.inf
         self.outage_seen_by: set[Member] = set()  # by a record's first call
         self.truths: dict[Place, Truth] = {}
-        self.newest: dict[tuple[int, bytes | None], Truth] = {}
+        self.newest: dict[tuple[int, bytes | None], Truth | None] = {}
         self.running: dict[tuple[Member, Truth], None] = {}
         self.handled: set[Truth] = set()
+        self.letters: set[Truth] = set()
         self.members: list[Member] = []
         self.serving: list[Member] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        if not re.search(f"{EXPECTED}|{KILLED}" if "kill" in self.acts else EXPECTED, record.getMessage()):
+        expected = [EXPECTED, *[KILLED] * ("kill" in self.acts), *[TRUNCATED] * (self.log.epoch > 1)]
+        if not re.search("|".join(expected), record.getMessage()):
             super().emit(record)
 
     # The judge
@@ -201,55 +237,69 @@ class RetryWorld(World):
                 self.violated(f"two handlers of one key overlap: {other.place} and {truth.place}")
         if sum(its is member for its, _ in self.running) >= self.concurrency:
             self.violated(f"more than {self.concurrency} handlers run")
-        if truth in self.handled and "kill" not in self.acts:
+        if truth in self.handled and self.is_orderly:
             self.violated(f"a finished record is repeated: {truth.place}")
-
-    def allow_repeats(self, partition: int, start: int) -> None:
-        """The stated limit: a member begins at a record that has failed, or was held up by one of its key.
-
-        Each finished record behind it may run once more. A later member may do that, if this one stops early.
-        """
-        truth = self.truths.get((partition, start))
-        while truth is not None and truth.failed_at == math.inf:
-            truth = truth.previous
-        if truth is not None:
-            self.handled = {its for its in self.handled if its.place[0] != partition or its.place[1] < start}
 
     def check_commits(self) -> None:
         for tp, end in self.log.committed.items():
-            new = [self.truths[tp.partition, offset] for offset in range(self.highest.get(tp, 0), end)]
+            if self.is_behind_truncation(tp, end):
+                continue
+            listed = self.listed_offsets(tp, lambda offset, tp=tp: self.truths[tp.partition, offset].epoch)
+            new = [self.truths[tp.partition, offset] for offset in (*range(self.highest.get(tp, 0), end), *listed)]
             if passed := [truth.place for truth in new if not truth.is_settled]:
                 self.violated(f"unfinished records are committed: {passed}")
-            if end < self.highest.get(tp, 0):
+            if end < self.highest.get(tp, 0) and self.log.epoch == 1:
                 self.violated(f"the commit of partition {tp.partition} goes back from {self.highest[tp]} to {end}")
             self.highest[tp] = end
+
+    def is_behind_truncation(self, tp: TopicPartition, end: int) -> bool:
+        """Whether the commit follows a record that the log has lost. Its epoch then sends the next owner back."""
+        last, epoch = self.truths.get((tp.partition, end - 1)), self.log.committed_epochs.get(tp, -1)
+        return end > 0 and (last is None or 0 <= epoch != last.epoch)
 
     def on_handled(self, truth: Truth) -> None:
         truth.is_settled = True
         self.handled.add(truth)
+        if self.is_spared(truth) and (waited_s := clock.now() - truth.written_at) > SPARED_S:
+            self.violated(f"{truth.place} has waited {waited_s:.0f} s, although the outage spares its key")
+
+    def is_spared(self, truth: Truth) -> bool:
+        """Whether nothing but the outage of other keys could hold this record up."""
+        is_steady = self.is_prompt and not (self.acts or self.backlog or self.fail_s or self.shares["bad"])
+        has_room = mailboxes.WINDOW_BITS >= 1000 and self.call_s * self.rate < 0.5 and not self.refused_letters
+        return is_steady and has_room and not truth.is_hit and truth.written_at > 5
 
     def on_letter(self, member: Member, truth: Truth) -> None:
         truth.is_settled = True
+        self.letters.add(truth)
+        if not self.refused_letters:  # else a stop may leave before the answer
+            self.handled.add(truth)
         if truth.kind in ("bad", "rejected"):
             is_steady = not (self.outage_s or self.acts or self.refused_letters or self.fail_s or self.backlog)
             waited_s = clock.now() - member.failed_at.get(truth, clock.now())
             if is_steady and self.rate > 1 and self.is_prompt and not self.hot and waited_s > SET_ASIDE_S:
                 self.violated(f"the bad record {truth.place} is set aside only after {waited_s:.0f} s")
-        elif self.skips and self.outage_s:
+        elif self.later_s:
+            self.violated(f"the good record {truth.place} is a letter, although its handler has said later")
+        elif self.outage_s and (self.skips or self.hit_share < 1):
             member.good_letters += 1
             if member.good_letters > GOOD_LETTERS_MAX:
-                self.violated(f"a handler that skips makes letters of {member.good_letters} good records")
+                self.violated(f"an outage of some records makes letters of {member.good_letters} good records")
         # Nothing can tell a bad record from one that has failed just before an outage, and meets that alone.
         elif truth.kind != "flaky" or member in self.outage_seen_by:
             self.violated(f"the good record {truth.place} is a letter")
 
     def check_outage(self) -> None:
         for member in self.members:
-            if not self.skips and member.retries_in_outage > RETRIES_AT_FIRST + RETRIES_PER_S * self.outage_s:
+            if (
+                self.hit_share == 1
+                and not self.skips
+                and member.retries_in_outage > RETRIES_AT_FIRST + RETRIES_PER_S * self.outage_s
+            ):
                 self.violated(f"{member.retries_in_outage} retries in an outage of {self.outage_s} s")
         if self.outage_seen_by and not self.acts and (late_s := self.recovered_at - self.outage[1]) > RECOVERY_S:
             failed = [truth for truth in self.truths.values() if truth.kind == "good" and truth.failed_at < math.inf]
-            if any(truth in self.handled or not truth.is_settled for truth in failed):  # ``on_letter`` judges the rest
+            if any(truth not in self.letters for truth in failed):  # ``on_letter`` judges the rest
                 self.violated(f"the service is at work only {late_s:.0f} s after the outage")
 
     # The stage
@@ -258,15 +308,22 @@ class RetryWorld(World):
         batches: dict[int, list[Record]] = {}
         for _ in range(count):
             number = 0 if self.random.random() < self.hot else self.random.randrange(self.keys + self.keys // 20)
-            number = len(self.truths) + 2 * self.keys if self.calm else number
+            number = len(self.by_value) + 2 * self.keys if self.calm else number
             key, partition = None if self.keys <= number < 2 * self.keys else b"%d" % number, number % self.partitions
             batch = batches.setdefault(partition, [])
             place = partition, self.log.end(TopicPartition("a", partition)) + len(batch)
             previous = None if key is None else self.newest.get((partition, key))
-            self.truths[place] = self.newest[partition, key] = Truth(place, key, previous, self.draw_kind(number))
-            batch.append(Record(place[1], 1, key, b"1"))
+            # Each partition has its share of the keys that the outage hits. The hot key is one of them.
+            is_hit = number // self.partitions % round(1 / self.hit_share) == 0
+            truth = Truth(place, key, previous, self.draw_kind(number), is_hit, self.log.epoch, clock.now())
+            value = b"%d" % len(self.by_value)
+            self.truths[place] = self.newest[partition, key] = self.by_value[value] = truth
+            batch.append(Record(place[1], 1, key, value))
         for partition, batch in batches.items():
-            self.log.put(TopicPartition("a", partition), build_batch(batch, leader_epoch=-1), len(batch))
+            tp = TopicPartition("a", partition)
+            if not (epochs := self.log.epochs.setdefault(tp, [])) or epochs[-1][1] != self.log.epoch:
+                epochs.append((batch[0].offset, self.log.epoch))
+            self.log.put(tp, build_batch(batch, leader_epoch=self.log.epoch), len(batch))
 
     def draw_kind(self, number: int) -> str:
         if self.calm:
@@ -279,13 +336,48 @@ class RetryWorld(World):
     async def act(self, duration_s: float) -> None:
         for act in self.acts:
             await asyncio.sleep(self.random.uniform(0, duration_s / len(self.acts)))
-            if act == "kill":
+            if act in ("reset", "truncate while away"):
+                for member in list(self.serving):
+                    await self.stop(member)
+            if act == "reset":
+                self.reset_group()
+            elif "truncate" in act:
+                self.truncate_log()
+            elif act == "kill":
                 self.serving.pop(self.random.randrange(len(self.serving))).kill()
             for old in list(self.serving) if act == "deploy" else [None]:
                 self.join()
                 if old is not None:
                     await asyncio.sleep(self.random.uniform(0, 4))
                     await self.stop(old)
+
+    def reset_group(self) -> None:
+        """Every record from the new offset on must run again. A tool that keeps the metadata changes the offset."""
+        for tp, before in self.log.committed.items():
+            if self.log.epoch > 1 or any(member.is_killed for member in self.members):
+                continue  # the judge could not tell a late commit from one that skips
+            keeps_metadata = before > 0 and self.random.random() < 0.7
+            offset = self.random.randint(max(before - 30, 0), before - keeps_metadata)
+            self.log.committed[tp] = self.highest[tp] = offset
+            self.log.committed_epochs[tp] = -1
+            if not keeps_metadata:
+                self.log.committed_metadata[tp] = ""
+            for at in range(offset, self.log.end(tp)):
+                self.truths[tp.partition, at].is_settled = False
+                self.handled.discard(self.truths[tp.partition, at])
+
+    def truncate_log(self) -> None:
+        """A new leader lacks the last batches of a partition, and soon has other records at their offsets."""
+        tp = TopicPartition("a", self.random.randrange(self.partitions))
+        if not (ends := [end for end, _ in self.log.logs.get(tp, [])[-30:]]):
+            return
+        before, end = self.log.end(tp), self.random.choice(ends)
+        self.log.elect(tp, end)
+        self.highest[tp] = min(self.highest.get(tp, 0), end)
+        for offset in reversed(range(end, before)):
+            lost = self.truths.pop((tp.partition, offset))
+            self.newest[tp.partition, lost.key] = lost.previous
+        self.write(self.random.choice([0, 40]))
 
     def join(self) -> None:
         self.members.append(Member(self))
@@ -296,7 +388,7 @@ class RetryWorld(World):
         began = clock.now()
         member.consumer.stop()
         await member.task
-        if clock.now() - began > 20:
+        if clock.now() - began > STOP_S + self.fail_s:
             self.violated(f"a stop has taken {clock.now() - began:.0f} s")
 
     async def run(self) -> None:
@@ -338,7 +430,7 @@ def run_seed(seed: int) -> None:
     """Raises Violated."""
     window, step = WINDOWS[seed % len(WINDOWS)]
     with (
-        mock.patch.multiple(mailboxes, WINDOW_RECORDS=window, STEP_RECORDS=step),
+        mock.patch.multiple(mailboxes, WINDOW_BITS=window, STEP_RECORDS=step),
         mock.patch.object(consumer_world, "DeadLetters", Letters),
     ):
         consumer_world.run_seed(seed, RetryWorld)

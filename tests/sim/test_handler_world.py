@@ -5,8 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from logeion.client.handlers import dispatcher, mailboxes
+from logeion.client import finished_list
+from logeion.client.consumer import commits
+from logeion.client.finished_list import FinishedList
 from logeion.client.handlers.dispatcher import Dispatcher
+from logeion.client.handlers.later import Later
 from logeion.client.handlers.mailboxes import Mailboxes
 from logeion.client.handlers.retries import Retries
 from logeion.client.handlers.sends import HandlerSends
@@ -17,7 +20,7 @@ from tests.sim.outputs import has_sends
 from tests.sim.world.engine import Violated
 
 ADD, FINISH = Mailboxes.add, Mailboxes.finish
-WAIT, ON_FAILURE = Mailboxes.wait_for_retry, Retries.on_failure
+ON_FAILURE, PUT_OFF, CHECK = Retries.on_failure, Later.add, finished_list._compute_check
 
 
 def test_no_seed_skips_a_record_or_overlaps_the_handlers_of_a_key():
@@ -43,7 +46,7 @@ PLANTED = {
     "the records of a key run at once": (Mailboxes, "add", add_without_mailboxes, "overlap"),
     "a failed record counts as finished": (Mailboxes, "fail", FINISH, "unfinished records|before .* has finished"),
     "a revocation waits for no handler": (Dispatcher, "release", lambda *_: True, "on_revoked|is repeated"),
-    "a drain fills no holes": (dispatcher, "DRAIN_S", 0.0, "is repeated"),
+    "a commit has no list": (commits, "format_list", lambda *_: "", "is repeated"),
 }
 
 
@@ -58,7 +61,6 @@ def test_a_planted_bug_is_found(bug, monkeypatch):
 
 
 def give_up_as_if_finished(sends, entry):
-    del sends._boxes.sending[entry]
     sends._boxes.finish(entry)
 
 
@@ -66,7 +68,7 @@ UNFINISHED = "unfinished records|before .* has finished"
 PLANTED_WITH_SENDS = {
     "a commit is ahead of a send": (Work, "when_sent", lambda _, callback: callback()),
     "a failed send counts as finished": (Work, "take_error", lambda _: None),
-    "a send that outlasts a drain counts as finished": (HandlerSends, "give_up", give_up_as_if_finished),
+    "a send that outlasts a stop counts as finished": (HandlerSends, "give_up", give_up_as_if_finished),
 }
 
 
@@ -93,13 +95,17 @@ def test_with_safe_each_bad_record_and_no_good_one_becomes_a_letter():
         retry_world.run_seed(seed)
 
 
-def test_the_repeats_behind_a_waiting_record_may_spread_over_two_successors():
-    retry_world.run_seed(1886)
-
-
-def wait_as_if_finished(boxes, entry, **options):
+def put_off_as_if_finished(later, entry, error):
     entry.window.progress.mark_finished(entry.offset + 1)
-    WAIT(boxes, entry, **options)
+    PUT_OFF(later, entry, error)
+
+
+def check_without_offset(subject, body):
+    return CHECK(subject._replace(offset=0), body)
+
+
+def drop_of_any_epoch(listed, records, _):
+    return [record for record in records if record.offset >= listed.end or record.offset in listed.unfinished]
 
 
 def count_each_failure(rule, entry, *times, **options):
@@ -109,19 +115,22 @@ def count_each_failure(rule, entry, *times, **options):
 
 
 PLANTED_WITH_SAFE = {
-    "a commit passes a waiting record": (Mailboxes, "wait_for_retry", wait_as_if_finished, "unfinished records"),
+    "a commit passes a record that is put off": (Later, "add", put_off_as_if_finished, "unfinished records"),
     "attempts count in an outage": (Retries, "on_failure", count_each_failure, "good record"),
-    "no share of failures is an outage": (Retries, "is_outage", False, "good records|retries in an outage"),
-    "no record passes a full window": (Mailboxes, "admit_probes", lambda _: False, "stay unfinished"),
-    "a busy key leaves any number of holes": (mailboxes, "HOLES_S", 1e6, "is repeated"),
+    "no share of records is an outage": (Retries, "_count_recent_failures", lambda _: 0, "good records|retries in"),
+    "no share of keys is an outage": (Retries, "_are_keys_down", lambda _: False, "good records"),
+    "no record passes a full window": (Mailboxes, "admit_probe", lambda *_: False, "stay unfinished"),
+    "a list is trusted after a reset": (finished_list, "_compute_check", check_without_offset, UNFINISHED),
+    "a list is trusted after a truncation": (FinishedList, "drop_finished", drop_of_any_epoch, UNFINISHED),
 }
 # The seeds that can show the rarer bugs.
 SUITS = {
-    "no share of failures is an outage": lambda world: world.outage_s == 40 and world.rate > 1,
-    "no record passes a full window": lambda world: world.backlog and world.shares["bad"],
-    "a busy key leaves any number of holes": lambda world: (
-        world.backlog > 400 and world.call_s > 0.1 and world.acts[:1] == ["deploy"] and not world.shares["bad"]
-    ),
+    "a commit passes a record that is put off": lambda world: world.later_s and world.outage_s == 40,
+    "no share of records is an outage": lambda world: world.outage_s == 40 and world.rate > 1 and not world.later_s,
+    "no share of keys is an outage": lambda world: world.hit_share < 1 and world.keys == 6 and not world.later_s,
+    "no record passes a full window": lambda world: world.backlog > 400 and world.shares["bad"],
+    "a list is trusted after a reset": lambda world: "reset" in world.acts and world.hit_share < 1,
+    "a list is trusted after a truncation": lambda world: "truncate while away" in world.acts and world.hit_share < 1,
 }
 
 
