@@ -216,8 +216,8 @@ class Mailboxes:
         self.close([entry.window.tp])
 
     def admit_probe(self, window: Window) -> bool:
-        """If no other record can begin, lets records pass this full window until one can. True if they may."""
-        if self._ready or window.tp not in self.blocked or window.is_closed or window.must_empty:
+        """If no other record runs or can begin, lets records pass this full window until one can. True if they may."""
+        if self._ready or window.running or window.tp not in self.blocked or window.is_closed or window.must_empty:
             return False
         if self._has_room_for_probe(window):
             window.is_probing = True

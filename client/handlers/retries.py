@@ -47,6 +47,11 @@ class Failing(msgspec.Struct):
     counts: bool = False  # whether the call that runs will count
 
 
+def _key_of(entry: Entry) -> tuple[Window, bytes | int]:
+    """A record without a key has one of its own."""
+    return entry.window, entry.number if entry.key is None else entry.key
+
+
 class Retries:
     """Learns how each call has ended. From its second failure on, a record waits here until ``pop_due`` returns it."""
 
@@ -56,7 +61,9 @@ class Retries:
         self._due: list[tuple[float, int, Entry]] = []  # a heap
         self._records = 0  # how many first calls have ended
         self._recent: OrderedDict[Entry, int] = OrderedDict()  # failing, or letters; with their places in that count
-        self._letter_keys: deque[tuple[Window, bytes]] = deque(maxlen=FEW)  # one for each letter, until it succeeds
+        self._letter_keys: deque[tuple[Window, bytes | int]] = deque(
+            maxlen=FEW
+        )  # one for each letter, until it succeeds
         self._working_keys: set[object] = set()  # those that have succeeded while ``_letter_keys`` is full
         self._success_began = self._success_ended = self._new_failure_began = self._paced_at = -math.inf
         self._is_recovering = False  # the last paced retry has succeeded
@@ -79,7 +86,7 @@ class Retries:
             return False
         return any(key in window.newest for window, key in self._letter_keys)
 
-    def _keep_letter_keys(self, is_kept: Callable[[Window, bytes], bool]) -> None:
+    def _keep_letter_keys(self, is_kept: Callable[[Window, bytes | int], bool]) -> None:
         self._letter_keys = deque((key for key in self._letter_keys if is_kept(*key)), FEW)
         if len(self._letter_keys) < FEW:
             self._working_keys.clear()
@@ -98,10 +105,10 @@ class Retries:
             self._is_recovering |= entry.failing.calls > 1
             self.forget(entry)
         if keys := self._letter_keys:
-            if (key := (entry.window, entry.key)) in keys:
+            if (key := _key_of(entry)) in keys:
                 self._keep_letter_keys(lambda *other: other != key)
             elif len(keys) == FEW and len(self._working_keys) < FEW * len(self.failing):
-                self._working_keys.add(entry.number if entry.key is None else key)
+                self._working_keys.add(key)
 
     def on_retry_begun(self, failing: Failing) -> None:
         """A success proves that an earlier outage is over. So only the calls after it have another cause to fail."""
@@ -137,8 +144,7 @@ class Retries:
     def on_letter(self, entry: Entry) -> None:
         """The record was taken for a bad one. It stays a recent failure, because that may have been wrong."""
         del self.failing[entry]
-        if entry.key is not None:
-            self._letter_keys.append((entry.window, entry.key))
+        self._letter_keys.append(_key_of(entry))
 
     def forget(self, entry: Entry) -> None:
         """The record's failures say nothing about an outage any more. It keeps its attempts."""

@@ -187,6 +187,16 @@ async def test_an_outage_of_some_keys_makes_about_ten_letters_and_holds_up_no_ot
 
 
 @on_a_fake_clock
+async def test_records_without_keys_share_the_ten_letters_of_an_outage_with_the_busy_keys(letters):
+    broker, service = Broker(), Service(lambda record: record.offset % 5 == 0)
+    async with running(broker.consume(), service):
+        for _ in range(60):
+            broker.add([*keys(45), *"-----"])
+            await pass_time(1)
+    assert len(service.done) == 2400 and len(letters.stored) <= 12
+
+
+@on_a_fake_clock
 async def test_in_an_outage_of_other_keys_a_record_that_fails_once_is_retried_at_once():
     broker = Broker()
     service = Service(lambda record: record.offset % 2 or (record.offset == 1000 and len(service.calls[1000]) < 2))

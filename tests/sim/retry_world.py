@@ -217,6 +217,7 @@ class RetryWorld(World):
         self.newest: dict[tuple[int, bytes | None], Truth | None] = {}
         self.running: dict[tuple[Member, Truth], None] = {}
         self.handled: set[Truth] = set()
+        self.reset_to: dict[TopicPartition, int] = {}
         self.letters: set[Truth] = set()
         self.members: list[Member] = []
         self.serving: list[Member] = []
@@ -358,7 +359,7 @@ class RetryWorld(World):
                 continue  # the judge could not tell a late commit from one that skips
             keeps_metadata = before > 0 and self.random.random() < 0.7
             offset = self.random.randint(max(before - 30, 0), before - keeps_metadata)
-            self.log.committed[tp] = self.highest[tp] = offset
+            self.log.committed[tp] = self.highest[tp] = self.reset_to[tp] = offset
             self.log.committed_epochs[tp] = -1
             if not keeps_metadata:
                 self.log.committed_metadata[tp] = ""
@@ -369,7 +370,9 @@ class RetryWorld(World):
     def truncate_log(self) -> None:
         """A new leader lacks the last batches of a partition, and soon has other records at their offsets."""
         tp = TopicPartition("a", self.random.randrange(self.partitions))
-        if not (ends := [end for end, _ in self.log.logs.get(tp, [])[-30:]]):
+        # No client can notice a truncation below an offset that has no epoch, as after a reset.
+        lowest = self.reset_to.get(tp, 0)
+        if not (ends := [end for end, _ in self.log.logs.get(tp, [])[-30:] if end >= lowest]):
             return
         before, end = self.log.end(tp), self.random.choice(ends)
         self.log.elect(tp, end)
