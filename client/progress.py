@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable, Sequence
+from itertools import takewhile
 
 from .finished_list import FinishedList, join_lists
 
@@ -34,6 +35,7 @@ class ReadProgress:
         "asked",
         "committed",
         "finished",
+        "furthest",
         "gathered",
         "handed",
         "left_behind",
@@ -64,6 +66,7 @@ class ReadProgress:
         # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this ReadProgress.
         self.stored: tuple[int, str, int] | None = None
         self.unfinished: Iterable[int] | None = None  # during ``run``: those of the records that were handed out
+        self.furthest: int = -1  # after the highest of those that has finished out of order
         self.ahead: FinishedList | None = None  # what an earlier ``run`` has finished; it is not handed out again
         self.listed: FinishedList | None = None  # in the group's last commit
 
@@ -100,7 +103,7 @@ class ReadProgress:
         if self.finished > offset:
             anew._reached = anew.finished = offset
         anew.handed = anew.gathered = anew.finished
-        anew.unfinished = None
+        anew.unfinished, anew.furthest = None, -1
         anew.asked = min(self.asked, max(anew.finished, -1 if self.ahead is None else self.ahead.end))
         return anew
 
@@ -142,7 +145,8 @@ class ReadProgress:
         """All that is known to be finished from ``start`` on. ``epochs`` are those of the fetched records."""
         own = None
         if self.unfinished is not None:
-            own = FinishedList(self._offset_after_gaps(self.handed), tuple(self.unfinished), tuple(epochs))
+            end = max(self.finished, self.furthest, self._skipped[1])
+            own = FinishedList(end, tuple(takewhile(end.__gt__, self.unfinished)), tuple(epochs))
         known = join_lists(own and own.between(start, own.end), self.ahead)
         return known and known.between(start, known.end)
 

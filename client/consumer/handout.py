@@ -365,7 +365,7 @@ class Handout[K, V]:
         position.inherit_state(before)
         return position
 
-    def take_back(self, ends: Ends) -> Ends:
+    def take_back(self, ends: Ends, *, has_send_failed: bool = False) -> Ends:
         """Makes the records from these offsets on unfinished, and the next ones. Returns where it has gone back.
 
         A seek wins, unless the record was finished before it: the program has not meant to skip that one.
@@ -374,7 +374,10 @@ class Handout[K, V]:
         for tp, offset in ends.items():
             if (position := self._consumer.at(tp)) is None:
                 continue
-            if (progress := position.progress).start <= offset < progress.handed:
+            progress = position.progress
+            if was_ahead := has_send_failed and progress.ahead != progress.listed:
+                progress.ahead = progress.listed  # the send may belong to a record that ``run`` has finished
+            if progress.start <= offset and (offset < progress.handed or was_ahead):
                 taken[tp] = max(offset, progress.committable_offset_up_to(offset))
                 self.rewind(tp, progress, taken[tp])
             elif (first := progress.first_left_behind(offset)) is not None:

@@ -158,7 +158,9 @@ class Resets:
             "so the consumer misses "
             f"{missed} offset{'' if missed == 1 else 's'} from {position.next_fetch} on"
         )
-        self._queue_reset(position, Position(tp, offset, stop_at), reason)
+        anew = Position(tp, offset, stop_at)
+        anew.topic_id, anew.progress.ahead = position.topic_id, position.progress.ahead
+        self._queue_reset(position, anew, reason)
         return True
 
     async def _offset_by_reset_policy(self, tp: TopicPartition) -> int:

@@ -145,7 +145,7 @@ class Unfinished(LoopWork):
         self._life.set_interrupted(False)
         unhandled = [hold for hold in failed if not (hold.is_looked_at or (goes_on and hold.is_raised))]
         errors = [hold.report() for hold in unhandled if not hold.is_raised]
-        ends = self._handout.take_back(self._lowest_offsets(unhandled))
+        ends = self._handout.take_back(self._lowest_offsets(unhandled), has_send_failed=True)
         del self.failed[: len(failed)]
         if self.failed:
             self._interrupt()

@@ -354,7 +354,7 @@ class Dispatcher:
     def _on_handler_failed(self, entry: Entry, error: BaseException) -> None:
         if isinstance(error, RetryLaterError):
             self._boxes.end_call(entry)
-            if self._retrier is not None:
+            if self._retrier is not None and self._later.must_end:  # ``run`` need not wait for its retries
                 self._retrier.rule.forget(entry)
             return self._later.add(entry, error)
         if is_cancelled := isinstance(error, asyncio.CancelledError):

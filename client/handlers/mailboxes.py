@@ -23,7 +23,7 @@ from ..progress import ReadProgress
 
 # A window is full when its list takes this many bits. An offset takes one at most.
 WINDOW_BITS = 20_000
-# A full window may grow by this share, in search of a record that succeeds. Its list then still fits a commit.
+# In search of a record that succeeds, a list may grow by this share, and still fits a commit. The bytes may double.
 PROBE_SHARE = 0.2
 # Records are added this many at a time.
 STEP_RECORDS = 100
@@ -144,10 +144,10 @@ class Mailboxes:
         if not window.is_probing and self._is_full(window):
             self.blocked.add(tp)
 
-    def _is_full(self, window: Window, scale: float = 1.0) -> bool:
-        if min(self._size, window.size * len(self.windows)) >= self._bytes_max * scale:
+    def _is_full(self, window: Window, with_probes: bool = False) -> bool:
+        if min(self._size, window.size * len(self.windows)) >= self._bytes_max * (1 + with_probes):
             return True
-        offsets, bits_max = window.progress.handed - window.oldest, WINDOW_BITS * scale
+        offsets, bits_max = window.progress.handed - window.oldest, WINDOW_BITS * (1 + PROBE_SHARE * with_probes)
         return offsets >= bits_max and count_bits(len(window.entries), offsets)[0] >= bits_max
 
     def begin_next(self, now: float) -> Entry | None:
@@ -202,6 +202,8 @@ class Mailboxes:
         if entry.offset == window.oldest:
             window.oldest = next(iter(entries), window.progress.handed)
             window.progress.mark_finished(window.oldest)
+        elif entry.offset >= window.progress.furthest:
+            window.progress.furthest = entry.offset + 1
         if window.tp not in self.blocked or window.is_closed:
             return False
         if entries and (window.must_empty or self._is_full(window)):
@@ -225,7 +227,7 @@ class Mailboxes:
         return window.is_probing
 
     def _has_room_for_probe(self, window: Window) -> bool:
-        return len(window.entries) == 1 or not self._is_full(window, 1 + PROBE_SHARE)
+        return len(window.entries) == 1 or not self._is_full(window, with_probes=True)
 
     def block_until_empty(self, tp: TopicPartition) -> None:
         """Blocks a partition that has unfinished records, until they are finished."""

@@ -23,6 +23,8 @@ from .mailboxes import Entry, Window
 
 # It is an outage if more than this many records fail, and more than one in this many records or keys.
 FEW = 10
+# Keys are down only if so many of their letters have a record behind them. One may be two bad records in a row.
+UNHELPFUL_MIN = 3
 # The time between two retries in an outage.
 PACE_S = 0.1
 # After this long without a call of another record, a failure counts without a further success.
@@ -82,9 +84,9 @@ class Retries:
 
     def _are_keys_down(self) -> bool:
         """Letters have not helped their keys, and over a tenth of all keys fail. Each fails only its first record."""
-        if len(self._letter_keys) < FEW or len(self._working_keys) >= FEW * len(self.failing):
+        if len(self._letter_keys) < FEW or len(self._working_keys) >= (FEW - 1) * len(self.failing):
             return False
-        return any(key in window.newest for window, key in self._letter_keys)
+        return sum(key in window.newest for window, key in self._letter_keys) >= UNHELPFUL_MIN
 
     def _keep_letter_keys(self, is_kept: Callable[[Window, bytes | int], bool]) -> None:
         self._letter_keys = deque((key for key in self._letter_keys if is_kept(*key)), FEW)
@@ -125,7 +127,7 @@ class Retries:
             self._recent[entry] = self._records
             self._new_failure_began = max(self._new_failure_began, began)
             return False
-        self.failing[entry], self._is_recovering = failing, False
+        self._is_recovering = False
         failing.calls += 1
         # No record may come for a long time. This one has failed before and after a success, and the newest is one.
         is_quiet = is_alone and failing.attempts > 1 and now - self._success_ended >= QUIET_S
@@ -147,7 +149,7 @@ class Retries:
         self._letter_keys.append(_key_of(entry))
 
     def forget(self, entry: Entry) -> None:
-        """The record's failures say nothing about an outage any more. It keeps its attempts."""
+        """The record's failures say nothing about an outage any more."""
         self.failing.pop(entry, None)
         self._recent.pop(entry, None)
 

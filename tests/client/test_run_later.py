@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+import random
 from datetime import timedelta
 
 import pytest
@@ -57,6 +58,20 @@ async def test_records_that_are_put_off_neither_hide_a_bad_record_nor_condemn_a_
         await pass_time(30)
     assert list(letters.stored) == [200]
     assert caplog.text.count("Records that are put off: 200. The last reason:") == 1 and "provider down" in caplog.text
+
+
+@pytest.mark.parametrize("among", [60, 10**9])
+@on_a_fake_clock
+async def test_an_outage_in_which_only_some_calls_say_later_is_still_an_outage(among, letters):
+    def fail(record):
+        return record.offset % 3 == 0 and (draw.random() < 0.3 or RetryLaterError(after=1))
+
+    broker, draw, written = Broker(), random.Random(0), keys(900, among)
+    async with running(broker.consume(), Service(fail)):
+        for first in range(0, 900, 15):
+            broker.add(written[first : first + 15])
+            await pass_time(1)
+    assert len(letters.stored) <= 12
 
 
 @on_a_fake_clock

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 
 import pytest
 
 from logeion.client import work as works
+from logeion.client.errors import RetryLaterError
 from logeion.client.finished_list import PREFIX
 from logeion.wire.errors import InvalidCommitOffsetSizeError, OffsetMetadataTooLargeError
 from logeion.wire.fields import ZERO_UUID
@@ -14,6 +16,23 @@ from tests.client.fakes import OFFSET_COMMIT
 from tests.client.test_run_rules import LONG_S, A, Broker, Work, on_a_fake_clock, pass_time, running, until
 
 EVERYTHING = list(range(1, 7))
+
+
+class PoolSend:
+    """A send from a thread without the handler's context, and its producer. It fails when a hold is called."""
+
+    is_watched = False
+
+    def __init__(self):
+        self.maker = works.caller_id()
+
+    def send(self):
+        self.holds = contextvars.Context().run(works.hold_send, self, self)
+
+    def hurry(self): ...
+
+    def locate_failure(self):
+        return works.Failure("out", OSError("refused"), 1, 0.0), 0
 
 
 async def leave_a_list(broker, **settings):
@@ -39,6 +58,19 @@ async def test_a_loop_skips_the_finished_records_and_passes_the_rest_of_the_list
                 break
     assert broker.committed == {A: 2}
     assert await read_rest(broker) == [4] and (broker.committed, broker.committed_metadata) == ({A: 7}, {A: ""})
+
+
+@on_a_fake_clock
+async def test_what_a_cancelled_run_has_finished_stays_so_through_a_loop_that_is_left():
+    broker, work = Broker(), Work({(0, 0): LONG_S})
+    broker.add("aaab")
+    async with running(records := broker.consume(until="end"), work) as task:
+        await until(lambda: work.ended[0] == [3])
+        task.cancel()
+        await asyncio.wait([task])
+        async for _ in records:
+            break
+        assert [record.offset async for record in records] == [0, 1, 2]
 
 
 @on_a_fake_clock
@@ -125,6 +157,14 @@ async def test_a_change_of_the_leader_within_the_list_repeats_nothing():
 
 
 @on_a_fake_clock
+async def test_the_list_outlasts_the_deletion_of_its_oldest_record():
+    await leave_a_list(broker := Broker())
+    del broker.logs[A][0]
+    broker.starts[A] = 3
+    assert await read_rest(broker) == [4]
+
+
+@on_a_fake_clock
 async def test_a_broker_without_topic_ids_gets_no_list():
     broker = Broker()
     broker.ids["a"], broker.takes_ids = ZERO_UUID, False
@@ -175,14 +215,32 @@ async def test_without_automatic_commits_the_list_ends_at_the_last_record_whose_
 
 @on_a_fake_clock
 async def test_a_record_is_not_listed_while_a_send_from_a_thread_pool_may_be_its_own():
-    class Stalled:
-        def hurry(self): ...
-
     broker, work = Broker(), Work({(0, 0): LONG_S, (0, 1): (held := asyncio.Event())})
     broker.add("ab")
-    async with running(records := broker.consume(), work):
+    async with running(broker.consume(), work):
         await until(lambda: len(work.running) == 2)
-        assert isinstance(records._unfinished.hold(Stalled(), None, False), works.Hold)
+        PoolSend().send()
         held.set()
         await pass_time(20)
     assert work.ended[0] == [1] and await read_rest(broker) == [0, 1]
+
+
+@pytest.mark.parametrize("is_first_finished", [True, False])
+@on_a_fake_clock
+async def test_such_a_send_that_fails_after_run_makes_its_records_unfinished_again(is_first_finished):
+    async def handle(record):
+        if record.offset == 1:
+            pooled.send()
+            records.stop()
+        await pass_time(0.1)
+        if record.offset == 0 and not is_first_finished:
+            raise RetryLaterError
+
+    broker, pooled = Broker(), PoolSend()
+    broker.add("aba")
+    async with broker.consume() as records:
+        await records.run(handle, concurrency=2)
+        pooled.holds[0]()
+        with pytest.raises(OSError, match="gone back to a.0. offset 0"):
+            await records.run(handle, concurrency=2)
+    assert await read_rest(broker) == [0, 1, 2]

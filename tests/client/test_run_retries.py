@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import random
 from collections import defaultdict
 
 import pytest
@@ -205,6 +206,30 @@ async def test_in_an_outage_of_other_keys_a_record_that_fails_once_is_retried_at
         await pass_time(10)
         broker.add(["healthy"])
         await until(lambda: 1000 in service.done, 0.2)
+
+
+@pytest.mark.second_tier
+@on_a_fake_clock
+async def test_one_bad_record_in_twenty_among_uneven_keys_is_no_outage(letters):
+    draw = random.Random(1)
+    written = [str(key) for key in draw.choices(range(5000), [1 / (n + 1) for n in range(5000)], k=4000)]
+    bad = {offset for offset in range(3800) if draw.random() < 0.05}
+    broker, service = Broker(), Service(lambda record: record.offset in bad)
+    async with running(broker.consume(), service):
+        for first in range(0, 4000, 10):
+            broker.add(written[first : first + 10])
+            await pass_time(0.2)
+        await until(lambda: set(letters.stored) == bad, 20)
+
+
+@on_a_fake_clock
+async def test_one_key_in_ten_may_have_any_number_of_bad_records(letters):
+    broker, service = Broker(), Service(lambda record: record.key == b"0" and record.offset < 150)
+    async with running(broker.consume(), service):
+        for key in keys(400, 10):
+            broker.add([key])
+            await pass_time(0.05)
+    assert len(letters.stored) == 15
 
 
 @pytest.mark.parametrize("among", [100, 10**9])

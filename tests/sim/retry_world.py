@@ -8,8 +8,8 @@ the end of a log, also while members run.
 In a third of the seeds each call ends with a send (outputs.py), and half of the failures are refusals of that send.
 
 The judge knows which records are bad. Each record must end as handled or as a letter, in the order of its key, before
-a commit passes or lists it. Only a kill, a reset or a truncation may repeat a finished one. The keys that an outage spares
-do not wait. Each bad record must become a letter, and no good one, within the limits that the manual states.
+a commit passes or lists it. Only a kill, a reset or a truncation may repeat a finished one. The keys that an outage
+spares must not wait. Each bad record must become a letter, and no good one, within the limits that the manual states.
 
     python -m tests.sim.retry_world --seeds 2000 --start 0       (prints each seed that fails, and its cause)
 """
@@ -176,7 +176,7 @@ class Member:
         call_s = world.call_s * world.random.uniform(0.5, 1.5)
         await asyncio.sleep(before_s := world.random.uniform(0, call_s))
         if truth.is_hit and world.outage[0] <= clock.now() < world.outage[1]:
-            if world.later_s:
+            if world.later_s and world.random.random() < world.later_share:
                 raise RetryLaterError(after=world.later_s)
             self.retries_in_outage += self.failures[truth] > 1
             if truth not in self.failed_at:
@@ -207,6 +207,7 @@ class RetryWorld(World):
         self.acts = draw([[], ["deploy"], ["deploy", "join", "deploy"], ["kill", "deploy"]])
         self.acts += draw([[], [], ["reset"], ["truncate", "deploy"], ["deploy", "reset", "truncate while away"]])
         self.hit_share, self.later_s = draw([1, 1, 1 / 5, 1 / 3, 1 / 2]), draw([0, 0, 0, 1.0, 5.0])
+        self.later_share = draw([1, 1, 0.7])  # of the failures in an outage
         if self.hit_share < 1:
             self.outage_s, self.skips = draw([8, 40, 40]), 0
         self.by_value: dict[bytes, Truth] = {}  # also the truncated records
@@ -280,7 +281,7 @@ class RetryWorld(World):
             waited_s = clock.now() - member.failed_at.get(truth, clock.now())
             if is_steady and self.rate > 1 and self.is_prompt and not self.hot and waited_s > SET_ASIDE_S:
                 self.violated(f"the bad record {truth.place} is set aside only after {waited_s:.0f} s")
-        elif self.later_s:
+        elif self.later_s and self.later_share == 1:
             self.violated(f"the good record {truth.place} is a letter, although its handler has said later")
         elif self.outage_s and (self.skips or self.hit_share < 1):
             member.good_letters += 1
@@ -291,12 +292,9 @@ class RetryWorld(World):
             self.violated(f"the good record {truth.place} is a letter")
 
     def check_outage(self) -> None:
+        is_paced = self.hit_share == 1 and not self.skips and not self.later_s
         for member in self.members:
-            if (
-                self.hit_share == 1
-                and not self.skips
-                and member.retries_in_outage > RETRIES_AT_FIRST + RETRIES_PER_S * self.outage_s
-            ):
+            if is_paced and member.retries_in_outage > RETRIES_AT_FIRST + RETRIES_PER_S * self.outage_s:
                 self.violated(f"{member.retries_in_outage} retries in an outage of {self.outage_s} s")
         if self.outage_seen_by and not self.acts and (late_s := self.recovered_at - self.outage[1]) > RECOVERY_S:
             failed = [truth for truth in self.truths.values() if truth.kind == "good" and truth.failed_at < math.inf]
