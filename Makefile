@@ -214,8 +214,9 @@ process-chaos: compile ## MINUTES=10 of kill -9, SIGSTOP and restarts on three n
 	$(PY) -m tests.soak.chaos --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: service-faults
-service-faults: compile ## MINUTES=10 of the README's service with bad records, an outage and two deploys, judged: SEED=0
+service-faults: tools compile ## MINUTES=10 of the README's service with bad records, whole and partial outages and deploys, on Logeion, then Apache Kafka, judged: SEED=0
 	$(PY) -m tests.soak.service --minutes $(MINUTES) --seed $(SEED)
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m tests.soak.service --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: client-kills
 client-kills: KILLS = 6

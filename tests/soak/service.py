@@ -1,12 +1,18 @@
-"""``make service-faults``: three copies of the README's service go through bad records, an outage and two deploys.
+"""``make service-faults``: three copies of the README's service go through bad records, outages and rolling deploys.
 
-The outage takes the middle fifth of the run. One rolling deploy comes before it, and one in it. A redrive ends the run.
+Each customer has one of three providers. First all of them are down. Then one is, and the handler only fails. Then
+another one is, and the handler raises RetryLaterError. One deploy comes before the outages, and one in each of them.
+A redrive ends the run. If KAFKA_BOOTSTRAP names a broker, the service runs there.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
+import itertools
 import json
+import math
+import os
 import random
 import re
 import subprocess
@@ -19,20 +25,22 @@ from pathlib import Path
 from typing import Any
 
 import logeion
-from tests.checker.service import Call, Order, Span, judge_service
-from tests.harness.cluster import Cluster, running_cluster
+from tests.checker.service import Call, Order, Outage, judge_service
+from tests.harness.cluster import running_cluster
 from tests.harness.command import LOGEION
 from tests.harness.jobs import JobRunner, python, running_job
 from tests.harness.polling import until
 from tests.harness.soak import Workload, run_folder, soak
 from tests.harness.tools import ROOT
 
-NODES, COPIES, PARTITIONS, KEYS = 3, 3, 6, 500
+NODES, COPIES, PARTITIONS, KEYS, PROVIDERS = 3, 3, 6, 500, 3
 TOPIC, GROUP = "orders", "billing"
 RATE, BAD_EVERY = 200, 1_000
 # A bad record becomes a letter only while others succeed. So the last orders are good.
 GOOD_END_S = 10
 PATIENCE_S = 120.0
+# The shares of the run's time: of an outage, of its part before the deploy, and of the calm before it.
+OUTAGE, BEFORE_DEPLOY, CALM = 0.18, 0.08, 0.1
 
 
 def read_service() -> str:
@@ -44,11 +52,13 @@ def read_service() -> str:
 class Shop(Workload):
     """Sends the orders, and brings the faults at their share of the run's time."""
 
-    def __init__(self, cluster: Cluster, client: logeion.Client, runner: JobRunner, seconds: float, seed: int) -> None:
-        self.cluster, self.client, self.runner, self.seconds = cluster, client, runner, seconds
+    def __init__(self, bootstrap: str, client: logeion.Client, runner: JobRunner, seconds: float, seed: int) -> None:
+        self.bootstrap, self.client, self.runner, self.seconds = bootstrap, client, runner, seconds
         self.chance = random.Random(seed)
-        self.deploys: list[Span] = []
+        self.deploys_s: list[float] = []
+        self.outages: list[Outage] = []
         self._threads, self._over = ThreadPoolExecutor(1), threading.Event()
+        self._last_bad_at = math.inf
 
     def start(self) -> None:
         until(self._is_settled, PATIENCE_S, self.runner.log_tail, pause_s=0.2)
@@ -64,53 +74,64 @@ class Shop(Workload):
         return [len(member.partitions) for member in members] == [PARTITIONS // COPIES] * COPIES
 
     def _feed(self) -> list[Order]:
-        count, first_bad, sent = int(self.seconds * RATE), self.chance.randrange(BAD_EVERY), []
+        first_bad, sent = self.chance.randrange(BAD_EVERY), []
         with self.client.producer(raise_on_failure=True) as producer:
-            for number in range(count):
-                if self._over.wait(max(self._began + number / RATE - time.monotonic(), 0)):
+            for number in itertools.count():
+                due = self._began + number / RATE
+                if due > self._last_bad_at + GOOD_END_S or self._over.wait(max(due - time.monotonic(), 0)):
                     break
-                key = b"customer-%d" % self.chance.randrange(KEYS)
-                is_bad = number % BAD_EVERY == first_bad and number < count - GOOD_END_S * RATE
-                value = b"%s-%d" % (b"bad" if is_bad else b"good", number)
-                sent.append((key, is_bad, producer.send(TOPIC, value, key)))
-        return [Order(key, done.result().partition, done.result().offset, is_bad) for key, is_bad, done in sent]
+                customer = self.chance.randrange(KEYS)
+                key, provider = b"customer-%d" % customer, customer % PROVIDERS
+                is_bad = number % BAD_EVERY == first_bad and due < self._last_bad_at
+                done = producer.send(TOPIC, b"%s-%d-%d" % (b"bad" if is_bad else b"good", provider, number), key)
+                sent.append((key, provider, done, time.monotonic(), is_bad))
+        return [Order(key, provider, done.result().partition, *rest) for key, provider, done, *rest in sent]
 
-    def _wait_for_share(self, share: float) -> None:
-        self._over.wait(max(self._began + share * self.seconds - time.monotonic(), 0))
+    def _let_pass(self, share: float, since: float | None = None) -> None:
+        self._over.wait(max((since or time.monotonic()) + share * self.seconds - time.monotonic(), 0))
 
     def _command(self, *words: str) -> None:
-        done = subprocess.run([*LOGEION, *words, "-b", self.cluster.bootstrap], capture_output=True, text=True)
+        done = subprocess.run([*LOGEION, *words, "-b", self.bootstrap], capture_output=True, text=True)
         assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
 
     def _call_files(self) -> list[Path]:
         return list(self.runner.folder.glob("calls-*"))
 
-    def deploy(self, share: float) -> None:
-        self._wait_for_share(share)
+    def deploy(self) -> None:
+        self._let_pass(BEFORE_DEPLOY)
         start, wanted = time.monotonic(), len(self._call_files()) + COPIES
         self._command("program", "restart", GROUP, "--timeout", str(PATIENCE_S))
         until(lambda: len(self._call_files()) >= wanted, PATIENCE_S, self.runner.log_tail, pause_s=0.2)
         until(self._is_settled, PATIENCE_S, self.runner.log_tail, pause_s=0.2)
-        self.deploys.append(Span(start, time.monotonic()))
+        self.deploys_s.append(time.monotonic() - start)
 
-    def outage_with_deploy(self) -> None:
-        self._wait_for_share(0.4)
-        (down := self.runner.folder / "down").touch()
-        start = time.monotonic()
-        self.deploy(0.45)
-        self._wait_for_share(0.6)
-        down.unlink()
-        self.outage = Span(start, time.monotonic())
+    def outage_with_deploy(self, name: str, how: str, providers: range) -> None:
+        """``how`` is "down" or "later". A slow deploy makes the outage, and so the run, longer."""
+        self._let_pass(CALM)
+        start, files = time.monotonic(), [self.runner.folder / f"{how}-{provider}" for provider in providers]
+        for file in files:
+            file.touch()
+        self.deploy()
+        self._let_pass(OUTAGE, start)
+        for file in files:
+            file.unlink()
+        may_make_letters = how == "down" and len(providers) < PROVIDERS
+        self.outages.append(Outage(name, providers, start, time.monotonic(), may_make_letters))
+        self._wait_until_committed()
 
     def _wait_until_committed(self) -> None:
-        def is_committed() -> bool:
-            with self.client.consume(TOPIC, until="end") as records:
-                ends = records.end_offsets()
-            return ends == self.client.admin.group_offsets(GROUP)
+        """Waits for the orders that are stored now."""
 
+        def is_committed() -> bool:
+            offsets = self.client.admin.group_offsets(GROUP)
+            return all(offsets.get(tp, 0) >= end for tp, end in ends.items())
+
+        with self.client.consume(TOPIC, until="end") as records:
+            ends = records.end_offsets()
         until(is_committed, PATIENCE_S + self.seconds, self.runner.log_tail, pause_s=1.0)
 
     def finish(self) -> None:
+        self._last_bad_at = time.monotonic()
         self.orders = self._feeding.result()
         self._wait_until_committed()
         with self.client.consume(f"dlq.{GROUP}", until="end") as letters:
@@ -124,32 +145,35 @@ class Shop(Workload):
         self._threads.shutdown()
 
     def judge(self) -> dict[str, Any]:
-        lines = [line.split() for path in self._call_files() for line in path.read_text().splitlines()]
-        calls = [Call(float(at), int(number), is_billed == "1") for at, number, is_billed in lines]
-        result = judge_service(self.orders, calls, self.letters, self.deploys, self.outage)
-        if crashes := len(self._call_files()) - COPIES * (1 + len(self.deploys)):
+        lines = [(*line.split(), path.name) for path in self._call_files() for line in path.read_text().splitlines()]
+        calls = [Call(float(at), int(number), is_billed == "1", member) for at, number, is_billed, member in lines]
+        result = judge_service(self.orders, calls, self.letters, self.outages)
+        if crashes := len(self._call_files()) - COPIES * (1 + len(self.deploys_s)):
             result |= {"valid": False, "anomalies": [f"{crashes} processes ended by themselves", *result["anomalies"]]}
-        outage_s = self.outage.end - self.outage.start
-        return result | {
-            "seconds of the outage": round(outage_s),
-            "calls a second in the outage": round(
-                sum(self.outage.start < call.at < self.outage.end for call in calls) / outage_s
-            ),
-            "seconds of the deploys": [round(deploy.end - deploy.start) for deploy in self.deploys],
-        }
+        for outage in self.outages:
+            failures = sum(outage.start < call.at < outage.end and not call.is_billed for call in calls)
+            result["outages"][outage.name]["failed calls a second"] = round(failures / (outage.end - outage.start))
+        return result | {"seconds of the deploys": [round(seconds) for seconds in self.deploys_s]}
 
 
 def run(folder: Path, minutes: float, seed: int) -> dict[str, Any]:
     """The figures and the verdict of one run. The folder gets the data, the logs and the calls."""
-    with running_cluster(folder / "cluster", NODES) as cluster, logeion.connect(cluster.bootstrap) as client:
-        client.admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=NODES)
+    with contextlib.ExitStack() as stack:
+        peer = os.environ.get("KAFKA_BOOTSTRAP")
+        bootstrap = peer or stack.enter_context(running_cluster(folder / "cluster", NODES)).bootstrap
+        client = stack.enter_context(logeion.connect(bootstrap))
+        client.admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=1 if peer else NODES)
         (folder / "service").mkdir()
         program, path = python(read_service()), {"PYTHONPATH": str(ROOT)}
-        with running_job(
-            folder / "service", cluster.bootstrap, GROUP, program, "-n", str(COPIES), environment=path
-        ) as runner:
-            shop = Shop(cluster, client, runner, minutes * 60, seed)
-            result: dict[str, Any] = soak(shop, [partial(shop.deploy, 0.15), shop.outage_with_deploy])
+        with running_job(folder / "service", bootstrap, GROUP, program, "-n", str(COPIES), environment=path) as runner:
+            shop = Shop(bootstrap, client, runner, minutes * 60, seed)
+            faults = [
+                shop.deploy,
+                partial(shop.outage_with_deploy, "all providers fail", "down", range(PROVIDERS)),
+                partial(shop.outage_with_deploy, "one provider fails", "down", range(1)),
+                partial(shop.outage_with_deploy, "one provider is put off", "later", range(1, 2)),
+            ]
+            result: dict[str, Any] = soak(shop, faults)
     return result | {"seed": seed, "minutes": minutes}
 
 

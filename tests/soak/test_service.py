@@ -10,6 +10,6 @@ pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(600)
-def test_the_readmes_service_bills_each_order_through_an_outage_and_two_deploys(tmp_path):
+def test_the_readmes_service_bills_each_order_once_through_outages_and_deploys(tmp_path):
     result = run(tmp_path, minutes=1.5, seed=1)
     assert result["valid"] is True and result["bad orders"] > 10, result
