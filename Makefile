@@ -299,6 +299,7 @@ client-peer: tools ## run the integration tests of the client and of streams aga
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
 		tests/client/test_run.py tests/client/test_run_safe.py tests/client/test_rebalances.py \
+		tests/client/test_finished_on_brokers.py \
 		tests/client/test_transactions.py tests/streams/test_broker.py tests/cli/test_letters.py -k 'not queues.md'
 	$(PY) -m tests.harness.peers fetch queues
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \

@@ -21,6 +21,7 @@ from logeion.errors import ConfigError
 from logeion.log.formats import names
 from tests.client.transactions import committed
 from tests.harness.command import READY_S
+from tests.harness.finished import PREFIX, fetch_commit, finish_all_but, read_rest, send_numbers
 from tests.harness.in_process import run, values
 from tests.harness.metadata_records import partition_record
 from tests.harness.polling import until
@@ -139,6 +140,34 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
     with connect(site.bootstrap) as client:
         assert client.admin.group_offsets("billing") == {TopicPartition("orders", 0): 1}
         assert client.admin.cluster().cluster_id == cluster_id
+
+
+@pytest.mark.release
+def test_a_finished_list_skips_no_record_that_takes_a_lost_ones_offset_after_a_recovery(site: Site) -> None:
+    """The survivor knows the group's last commit, but neither the last records nor their leader epoch."""
+    send_numbers(site.bootstrap, "orders", range(10))
+    read_rest(site.bootstrap, "orders", "mail")  # a recovery drops an offsets topic that its metadata does not know
+    until(lambda: len(site.logs("orders")) == 1, 30)
+    site.stop(1, 2, 3)
+    folders = [site.folder / "data-1" / name for name in (DIRECTORY, "orders-0")]
+    old = [shutil.copytree(folder, site.folder / f"old-{folder.name}") for folder in folders]
+    site.start(1, 2, 3)
+    site.wait_healthy()
+    send_numbers(site.bootstrap, "orders", range(10, 20))
+    finish_all_but(site.bootstrap, "orders", "billing", [3, 5])
+    until(lambda: len(site.logs("__consumer_offsets")) == 1, 30)
+    site.stop(1, 2, 3)
+    for lost in (*folders, site.folder / "data-2", site.folder / "data-3"):
+        shutil.rmtree(lost)
+    for copy, folder in zip(old, folders, strict=True):
+        copy.rename(folder)
+    site.next_generation(1, 2, 3)
+    site.recover("apply", 1, *LOST, site.report(1), "-y")
+    site.start(1, 2, 3)
+    site.wait_healthy()
+    send_numbers(site.bootstrap, "orders", range(110, 120))
+    assert fetch_commit(site.bootstrap, "orders", "billing").metadata.startswith(PREFIX)
+    assert read_rest(site.bootstrap, "orders", "billing") == [3, 5, *range(110, 120)]
 
 
 def health(site: Site, node: int) -> str:
