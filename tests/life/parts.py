@@ -135,6 +135,32 @@ class Groups(Part):
             assert client.admin.group_offsets(name) == {TopicPartition("grouped", 0): records[-1]["_offset"]}
 
 
+class Finished(Part):
+    """A group puts off its first record, so its commit lists the others. A restored topic is another one."""
+
+    def create(self, client):
+        client.admin.create_topic("listed")
+        send(client, "listed", [(None, b"later")])
+
+    def run_to_end(self, client):
+        def handle(record):
+            if record.value == b"later":
+                raise logeion.RetryLaterError
+            handled.append(record.value.decode())
+
+        handled = []
+        with client.consume("listed", group="listed", until="end") as records, pytest.raises(logeion.RetryLaterError):
+            records.run(handle, concurrency=1)
+        return handled
+
+    def add(self, client, step):
+        send(client, "listed", [(None, step.encode())])
+        assert self.run_to_end(client) == [step]
+
+    def check(self, client):
+        assert self.run_to_end(client) == (self.steps if self.steps[-1] == "back_up" else [])
+
+
 class Queue(Part):
     """Each step meets an accepted, a dead and a waiting job. The next worker must get only the waiting one."""
 
@@ -356,4 +382,4 @@ class Users(Part):
 
 
 # The plain records come last, so that a power cut finds them in the journal.
-PARTS = (Users, Compacted, Transactions, Groups, Queue, Schemas, Processor, Mirrors, Tiered, Records)
+PARTS = (Users, Compacted, Transactions, Groups, Finished, Queue, Schemas, Processor, Mirrors, Tiered, Records)
