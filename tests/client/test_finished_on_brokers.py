@@ -295,6 +295,8 @@ def read_with_kafka_python(bootstrap, topic):
     from kafka import KafkaConsumer
 
     with contextlib.closing(KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic)) as consumer:
+        # Without metadata it joins twice. kafka-python 3.0.13 hangs if a poll's timeout ends during the second join.
+        assert consumer.partitions_for_topic(topic) == {0}
         got = []
 
         def has_all():
