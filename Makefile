@@ -214,8 +214,9 @@ process-chaos: compile ## MINUTES=10 of kill -9, SIGSTOP and restarts on three n
 	$(PY) -m tests.soak.chaos --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: service-faults
-service-faults: compile ## MINUTES=10 of the README's service with bad records, an outage and two deploys, judged: SEED=0
+service-faults: tools compile ## MINUTES=10 of the README's service with bad records, whole and partial outages and deploys, on Logeion, then Apache Kafka, judged: SEED=0
 	$(PY) -m tests.soak.service --minutes $(MINUTES) --seed $(SEED)
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m tests.soak.service --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: client-kills
 client-kills: KILLS = 6
@@ -298,6 +299,7 @@ client-peer: tools ## run the integration tests of the client and of streams aga
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
 		tests/client/test_run.py tests/client/test_run_safe.py tests/client/test_rebalances.py \
+		tests/client/test_finished_on_brokers.py \
 		tests/client/test_transactions.py tests/streams/test_broker.py tests/cli/test_letters.py -k 'not queues.md'
 	$(PY) -m tests.harness.peers fetch queues
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
