@@ -241,6 +241,6 @@ async def test_such_a_send_that_fails_after_run_makes_its_records_unfinished_aga
     async with broker.consume() as records:
         await records.run(handle, concurrency=2)
         pooled.holds[0]()
-        with pytest.raises(OSError, match="gone back to a.0. offset 0"):
+        with pytest.raises(OSError, match=r"gone back to a\[0\] offset 0"):
             await records.run(handle, concurrency=2)
     assert await read_rest(broker) == [0, 1, 2]
