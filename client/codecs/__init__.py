@@ -7,7 +7,7 @@ import operator
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from importlib import import_module
-from types import NoneType, UnionType
+from types import ModuleType, NoneType, UnionType
 from typing import TYPE_CHECKING, Any, NamedTuple, Union, get_args, get_origin
 
 from logeion.wire.errors import ConfigError
@@ -22,6 +22,7 @@ _CLASSES = {
     "json-schema": (".json_schema", "JsonSchemaCodec"),
     "protobuf": (".protobuf", "ProtobufCodec"),
 }
+_CODEC_OF_FORMAT = {"AVRO": "avro", "JSON": "json-schema", "PROTOBUF": "protobuf"}
 
 
 class SchemaDefinition(NamedTuple):
@@ -42,16 +43,30 @@ class Rewriter(NamedTuple):
     indexes: Sequence[int] | None = None
 
 
-class SchemaCodec(ABC):
-    """Converts between the objects of one type and payloads. ``source`` is the type's own schema.
+class WriterSchema:
+    """All that it takes to publish a type's payloads, also in a process that lacks the type.
 
-    ``indexes`` is the path to a Protobuf message in its file. ``resolves``: reading needs the writer's schema.
+    ``source`` is the type's own schema. ``indexes`` is the path to a Protobuf message in its file.
+    """
+
+    def __init__(self, source: SchemaDefinition, indexes: Sequence[int] | None = None) -> None:
+        self.source: SchemaDefinition = source
+        self.indexes: Sequence[int] | None = indexes
+
+    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
+        """How to write in a subject's schema of the same format. Raises ValueError if the type does not fit it."""
+        rewriter: Rewriter = _import_codec(_CODEC_OF_FORMAT[self.source.format]).build_rewriter(self, subject)
+        return rewriter
+
+
+class SchemaCodec(WriterSchema, ABC):
+    """Converts between the objects of one type and payloads.
+
+    ``resolves``: reading needs the writer's schema.
     ``writer`` tells a topic how to check that a value comes back; it is None if ``encode`` ensures that.
     """
 
-    source: SchemaDefinition
     encode: Callable[[Any], bytes]
-    indexes: Sequence[int] | None = None
     writer: Writer | None = None
     resolves: bool = True
     allows_none: bool = False
@@ -68,10 +83,6 @@ class SchemaCodec(ABC):
     def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         """A function from what follows the id of the writer's schema to an object. Both raise ValueError."""
 
-    @abstractmethod
-    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
-        """How to write in a subject's schema of the same format. Raises ValueError if the type does not fit it."""
-
 
 def create_schema_codec(kind: Any, codec: str) -> SchemaCodec:
     """The codec of this name for this type. Raises ConfigError."""
@@ -79,14 +90,16 @@ def create_schema_codec(kind: Any, codec: str) -> SchemaCodec:
     allows_none = get_origin(kind) in (Union, UnionType) and NoneType in get_args(kind)
     if allows_none:
         kind = functools.reduce(operator.or_, [branch for branch in get_args(kind) if branch is not NoneType])
-    module, name = _CLASSES[codec]
-    try:
-        make = getattr(import_module(module, __package__), name)
-    except ModuleNotFoundError as cause:
-        raise ConfigError(f"codec={codec!r} needs {cause.name}: pip install 'logeion[{codec}]'") from cause
-    found: SchemaCodec = make(kind)
+    found: SchemaCodec = getattr(_import_codec(codec), _CLASSES[codec][1])(kind)
     found.allows_none = allows_none
     return found
+
+
+def _import_codec(codec: str) -> ModuleType:
+    try:
+        return import_module(_CLASSES[codec][0], __package__)
+    except ModuleNotFoundError as cause:
+        raise ConfigError(f"codec={codec!r} needs {cause.name}: pip install 'logeion[{codec}]'") from cause
 
 
 def parse_registry_schema(source: SchemaDefinition, known: dict[int, Schema] | None = None) -> Schema:

@@ -11,13 +11,14 @@ from typing import Any
 from logeion.schemas.avro.schema import AvroSchema
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, SchemaDefinition, parse_registry_schema
+from . import Rewriter, SchemaCodec, SchemaDefinition, WriterSchema, parse_registry_schema
 from .avro_reader import build_decoder
 from .avro_rewriter import build_payload_converter
 from .avro_schema import build_avro_schema
+from .avro_stand_ins import shape_of_own_schema
 from .avro_writer import build_encoder
 from .plain import Writer
-from .shapes import avro_shape_of_type
+from .shapes import Shape, avro_shape_of_type
 
 
 class AvroCodec(SchemaCodec):
@@ -32,7 +33,7 @@ class AvroCodec(SchemaCodec):
         if schema == "bytes":  # Confluent's serializers write this one schema in another way than Avro does
             raise ConfigError("bytes need no schema: declare the key or value as plain bytes")
         self._is_single_decimal = isinstance(schema, dict) and schema["type"] == "bytes"
-        self.source: SchemaDefinition = SchemaDefinition("AVRO", json.dumps(schema, separators=(",", ":")))
+        super().__init__(SchemaDefinition("AVRO", json.dumps(schema, separators=(",", ":"))))
         self.encode: Callable[[Any], bytes] = build_encoder(self._shape)
 
     def check_usable_as(self, part: str) -> None:
@@ -61,10 +62,13 @@ class AvroCodec(SchemaCodec):
         return (lambda payload: decode(schema.with_length_prefix(payload))) if schema.is_top_level_decimal else decode
 
     def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
-        schema = parse_registry_schema(subject)
-        assert isinstance(schema, AvroSchema)
-        return Rewriter(
-            None
-            if schema.text == parse_registry_schema(self.source).text
-            else build_payload_converter(self._shape, schema.root)
-        )
+        return build_rewriter(self, subject, self._shape)
+
+
+def build_rewriter(own: WriterSchema, subject: SchemaDefinition, shape: Shape | None = None) -> Rewriter:
+    """See ``WriterSchema.build_payload_converter``. With the class's ``shape``, errors use the names of the class."""
+    ours, theirs = parse_registry_schema(own.source), parse_registry_schema(subject)
+    assert isinstance(ours, AvroSchema) and isinstance(theirs, AvroSchema)
+    if ours.text == theirs.text:
+        return Rewriter(None)
+    return Rewriter(build_payload_converter(shape or shape_of_own_schema(ours.root), theirs.root))

@@ -11,7 +11,7 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, SchemaDefinition, parse_registry_schema
+from . import Rewriter, SchemaCodec, SchemaDefinition, WriterSchema, parse_registry_schema
 from .exact import reject_crashing_unions
 from .hints import contains_pydantic_model
 from .plain import Writer
@@ -42,9 +42,7 @@ class JsonSchemaCodec(SchemaCodec):
                 dump = msgspec.json.Encoder().encode
         except (TypeError, NameError, RuntimeError) as cause:
             raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
-        self.source: SchemaDefinition = SchemaDefinition(
-            "JSON", json.dumps(_normalize_for_registry(schema), separators=(",", ":"))
-        )
+        super().__init__(SchemaDefinition("JSON", json.dumps(_normalize_for_registry(schema), separators=(",", ":"))))
         self.encode: Callable[[Any], bytes] = dump
         self.writer: Writer | None = "pydantic" if contains_pydantic_model(kind) else "json"
 
@@ -57,14 +55,16 @@ class JsonSchemaCodec(SchemaCodec):
     def build_decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         return self.decode
 
-    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
-        schema = parse_registry_schema(subject)
 
-        def validate_payload(payload: bytes) -> bytes:
-            schema.validate_payload(payload)
-            return payload
+def build_rewriter(own: WriterSchema, subject: SchemaDefinition) -> Rewriter:
+    """See ``WriterSchema.build_payload_converter``."""
+    schema = parse_registry_schema(subject)
 
-        return Rewriter(validate_payload)
+    def validate_payload(payload: bytes) -> bytes:
+        schema.validate_payload(payload)
+        return payload
+
+    return Rewriter(validate_payload)
 
 
 def _check_aliases(written: dict[str, Any], read: dict[str, Any]) -> None:

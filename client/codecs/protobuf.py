@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, message
@@ -19,7 +19,7 @@ from logeion.schemas.protobuf.positions import (
 )
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, SchemaDefinition
+from . import Rewriter, SchemaCodec, SchemaDefinition, WriterSchema
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -39,9 +39,9 @@ class ProtobufCodec(SchemaCodec):
             )
         self._name: str = self._kind.DESCRIPTOR.full_name
         file = self._kind.DESCRIPTOR.file
-        self.source: SchemaDefinition = _source_from_descriptor(file, {})
         paths = message_names_by_path(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
-        self.indexes: Sequence[int] | None = next(path for path, name in paths.items() if name == self._name)
+        indexes = next(path for path, name in paths.items() if name == self._name)
+        super().__init__(_source_from_descriptor(file, {}), indexes)
         level = {self._kind.DESCRIPTOR}
         for _ in range(_DEPTH_READ):
             level = {field.message_type for each in level for field in each.fields if field.message_type}
@@ -87,26 +87,22 @@ class ProtobufCodec(SchemaCodec):
 
         return decode
 
-    def build_payload_converter(self, subject: SchemaDefinition) -> Rewriter:
-        files = _file_descriptors(subject)
-        indexes = next(
-            (path for path, name in index_paths_for_writing(files[0], files[0].name).items() if name == self._name),
-            None,
-        )
-        if indexes is None:
-            raise ValueError(f"the subject has no message {self._name}")
-        ours, theirs, used = (
-            _members_by_type_name(_file_descriptors(self.source)),
-            _members_by_type_name(files),
-            [f".{self._name}"],
-        )
-        for name in used:
-            for member in ours.get(name, ()):  # Google's own files are not among the imports
-                if member not in theirs.get(name, ()):
-                    raise ValueError(f"the subject's {name[1:]} has no {member.name} = {member.number} of this type")
-                if member.type_name not in used:
-                    used.append(member.type_name)
-        return Rewriter(None, indexes)
+
+def build_rewriter(own: WriterSchema, subject: SchemaDefinition) -> Rewriter:
+    """See ``WriterSchema.build_payload_converter``."""
+    own_files, files = _file_descriptors(own.source), _file_descriptors(subject)
+    wanted = message_names_by_path(own_files[0])[tuple(own.indexes or ())]
+    paths = index_paths_for_writing(files[0], files[0].name)
+    if (indexes := next((path for path, name in paths.items() if name == wanted), None)) is None:
+        raise ValueError(f"the subject has no message {wanted}")
+    ours, theirs, used = _members_by_type_name(own_files), _members_by_type_name(files), [f".{wanted}"]
+    for name in used:
+        for member in ours.get(name, ()):  # Google's own files are not among the imports
+            if member not in theirs.get(name, ()):
+                raise ValueError(f"the subject's {name[1:]} has no {member.name} = {member.number} of this type")
+            if member.type_name not in used:
+                used.append(member.type_name)
+    return Rewriter(None, indexes)
 
 
 class _Member(NamedTuple):

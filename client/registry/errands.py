@@ -33,9 +33,9 @@ class Errands:
     A program that polls with a short timeout cancels each of its waits. Its request must still come to an end.
     """
 
-    def __init__(self, cluster: Cluster, deadline_s: float) -> None:
+    def __init__(self, cluster: Cluster, deadline_s: float, *, patient: bool = True) -> None:
         self._cluster = cluster
-        self._deadline_s = deadline_s
+        self._deadline_s, self._patient = deadline_s, patient
         self._registry: Registry | None = None
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
 
@@ -45,7 +45,7 @@ class Errands:
         if self._registry is None:
             from .api import Registry  # only programs with schemas load the HTTP library
 
-            self._registry = Registry(self._cluster, self._deadline_s)
+            self._registry = Registry(self._cluster, self._deadline_s, patient=self._patient)
         task = self._tasks.get(key)
         if task is None:
             task = self._tasks[key] = asyncio.create_task(work(self._registry))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
-from ..codecs import Rewriter, SchemaCodec, SchemaDefinition
+from ..codecs import Rewriter, SchemaDefinition, WriterSchema
 from ..errors import ClientError, RegistryError
 from ..net.cluster import Cluster
 from ..topics import Topic
@@ -23,6 +23,16 @@ log: logging.Logger = logging.getLogger("logeion.client")
 Entry = tuple[str, str, SchemaDefinition, object]
 
 
+class TopicWithSchemas(Protocol):
+    """A Topic, or what the outbox has saved of one."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def schemas(self) -> Mapping[str, WriterSchema]: ...
+
+
 class UnregisteredError(ClientError):
     """The producer has not asked the registry for the id of a topic's schema yet."""
 
@@ -30,10 +40,11 @@ class UnregisteredError(ClientError):
 class Registered:
     """The bytes that name each schema, by topic and part. ``encode_value_and_key`` may run in any thread."""
 
-    def __init__(self, cluster: Cluster, deadline_s: float) -> None:
+    def __init__(self, cluster: Cluster, deadline_s: float, *, patient: bool = True) -> None:
+        """``deadline_s`` and ``patient`` are those of ``Registry``."""
         self._may_register: bool = cluster.settings.get("auto_register_schemas", True)
         self._uses_latest: bool = cluster.settings.get("use_latest_version", False)
-        self._errands = Errands(cluster, deadline_s)
+        self._errands = Errands(cluster, deadline_s, patient=patient)
         # Each function takes a payload of the type's own schema, and returns the bytes of the record.
         self._framers: dict[Entry, Callable[[bytes], bytes]] = {}
 
@@ -42,7 +53,7 @@ class Registered:
         return self.prefix_schema_ids(topic, *topic.encode(value, key))
 
     def prefix_schema_ids(
-        self, topic: Topic[Any, Any], value: bytes | None, key: bytes | None
+        self, topic: TopicWithSchemas, value: bytes | None, key: bytes | None
     ) -> tuple[bytes | None, bytes | None]:
         """The result of ``Topic.encode`` with the ids of its schemas. Raises UnregisteredError, ValueError."""
         for part, codec in topic.schemas.items():
@@ -57,14 +68,19 @@ class Registered:
                 key = frame(key)
         return value, key
 
-    async def register_schemas(self, topic: Topic[Any, Any]) -> None:
+    async def register_schemas(self, topic: TopicWithSchemas) -> None:
         """Gets the ids of the topic's schemas. Raises RegistryError, ConfigError."""
         entries = {(topic.name, part, codec.source, codec.indexes): codec for part, codec in topic.schemas.items()}
         # The entry of one part may be dropped from a full cache while the other part is registered.
         while entry := next((entry for entry in entries if entry not in self._framers), None):
             await self._errands.run_or_join(entry, partial(self._register_schema, entry, entries[entry]))
 
-    async def _register_schema(self, entry: Entry, codec: SchemaCodec, registry: Registry) -> None:
+    def forget_schemas(self, topic: TopicWithSchemas) -> None:
+        """Makes the next ``register_schemas`` of this topic ask the registry again."""
+        for part, codec in topic.schemas.items():
+            self._framers.pop((topic.name, part, codec.source, codec.indexes), None)
+
+    async def _register_schema(self, entry: Entry, codec: WriterSchema, registry: Registry) -> None:
         from logeion.schemas.framing import encode_schema_prefix
 
         subject = f"{entry[0]}-{entry[1]}"
@@ -141,7 +157,7 @@ async def _fetch_latest_version(registry: Registry, subject: str) -> Stored | No
         return None
 
 
-async def _build_rewriter_to_latest(registry: Registry, latest: Stored, codec: SchemaCodec) -> Rewriter:
+async def _build_rewriter_to_latest(registry: Registry, latest: Stored, codec: WriterSchema) -> Rewriter:
     from .api import require_valid_id
 
     if require_valid_id(latest).format != codec.source.format:

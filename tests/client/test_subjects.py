@@ -1,5 +1,6 @@
 """A class writes in the schema that a subject has, and changes no scale or unit of it. fastavro is the other team."""
 
+import contextlib
 import dataclasses
 import io
 import json
@@ -18,7 +19,7 @@ import pytest
 
 import logeion
 from logeion import Topic, streams
-from logeion.client.codecs import SchemaDefinition, create_schema_codec
+from logeion.client.codecs import SchemaDefinition, WriterSchema, create_schema_codec
 from logeion.client.codecs.avro_units import describe_unit_changes
 from logeion.testing import Registry
 from tests.client.fronts import front_of
@@ -64,8 +65,21 @@ def avro(schema: Any) -> SchemaDefinition:
 
 
 def rewritten(kind: Any, value: Any, schema: Any) -> bytes:
+    """The outbox's relay lacks the class, and must give the same bytes, or refuse too."""
     codec = create_schema_codec(kind, "avro")
-    return (codec.build_payload_converter(avro(schema)).rewrite or bytes)(codec.encode(value))
+
+    def rewrite(own: WriterSchema) -> bytes:
+        return (own.build_payload_converter(avro(schema)).rewrite or bytes)(codec.encode(value))
+
+    by_relay = None
+    with contextlib.suppress(ValueError):
+        by_relay = rewrite(WriterSchema(codec.source))
+    try:
+        assert rewrite(codec) == by_relay
+    except ValueError:
+        assert by_relay is None
+        raise
+    return by_relay
 
 
 @pytest.mark.parametrize(
