@@ -12,8 +12,6 @@ import time
 import uuid
 from typing import Any
 
-import msgspec
-
 from logeion.wire import errors
 
 from .. import telemetry
@@ -21,6 +19,7 @@ from ..arguments import coerce_argument
 from ..errors import TransactionStateError
 from ..producer.record_bytes import GivenHeaders, validate_headers
 from ..topics import Topic, raw_topic
+from .envelope import pack_envelope
 from .locks import lock_key
 from .sessions import write_now_or_after_flush
 from .sql import Sql, adapt_connection, hash_parts
@@ -52,6 +51,8 @@ def save_event[K, V](
     The call waits while another open transaction has saved an event with the same topic and key. With
     ``ordered=False`` it takes no lock, and the event may overtake others of its key.
 
+    A Topic's schemas are saved with the event, and the relay asks the registry for their ids. This call never does.
+
     A Session is never flushed. If it has pending changes, the wait and the insert happen in its next flush or commit.
 
     ``run_consumer`` remembers the event for ``publish_within`` seconds, to recognise a repeat. The relay holds back an
@@ -61,8 +62,6 @@ def save_event[K, V](
     typed: Topic[Any, Any] = topic if isinstance(topic, Topic) else raw_topic(topic)
     if not re.fullmatch(r"[A-Za-z0-9._-]{1,249}", typed.name):
         raise errors.ConfigError(f"{typed.name!r} is no topic's name: use up to 249 letters, digits, '.', '_' and '-'")
-    if typed.schemas:
-        raise errors.ConfigError(f"{typed!r} needs a schema registry, which the outbox cannot ask: use JSON or msgpack")
     if not isinstance(publish_within, int | float) or not 0 < publish_within < 1e10:
         raise errors.ConfigError(f"publish_within={publish_within!r}: must be a positive number of seconds")
     coerce_argument("ordered", ordered, bool)
@@ -71,7 +70,7 @@ def save_event[K, V](
     kept: telemetry.Headers = [header for header in validate_headers(headers) if header[0] != HEADER]
     if (tracer := telemetry.tracer) is not None:
         kept = tracer.inject_trace_context(kept)
-    packed = msgspec.msgpack.encode(kept)
+    packed = pack_envelope(kept, typed.schemas)
     sql = adapt_connection(connection)
     if not sql.in_transaction():
         raise TransactionStateError(

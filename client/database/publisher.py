@@ -11,18 +11,18 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-import msgspec
-
 from logeion.wire import errors
 
 from .. import clock
 from ..blocking.client import Client
 from ..blocking.producer import Producer
-from ..errors import TransactionFailedError
+from ..errors import RegistryError, RegistryUnavailableError, TransactionFailedError
 from ..net.metadata import TopicInfo
 from ..partitioner import by_murmur2
+from .envelope import Headers, unpack_envelope
 from .failures import EVENT_REFUSALS
 from .outbox import HEADER, WEEK_S, now_ms
+from .schema_ids import SavedTopic, SchemaIds
 from .sql import Sql, log, placeholders
 
 BATCH_EVENTS, BATCH_BYTES = 500, 8 * 1024 * 1024
@@ -31,7 +31,6 @@ GRACE_S = 5.0  # for a topic's creation, or the election of a leader
 TOPIC_REFUSALS = (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError, errors.InvalidTopicError)
 BLOCKED = "(SELECT blocks FROM logeion_outbox WHERE retry_ms > ?)"
 KEY_IS_FREE = f"(retry_ms IS NULL OR retry_ms <= ?) AND key_hash NOT IN {BLOCKED}"
-HEADERS = msgspec.msgpack.Decoder(list[tuple[str, bytes | None]])
 
 
 class Event(NamedTuple):
@@ -47,6 +46,10 @@ class Event(NamedTuple):
     retry_ms: int | None
 
 
+# An event's key, value and headers, as they are sent.
+Content = tuple[bytes | None, bytes | None, Headers]
+
+
 @dataclass
 class Trouble:
     """The state of a topic that is left out of the shared batch."""
@@ -54,7 +57,7 @@ class Trouble:
     limit: int = BATCH_EVENTS
     due: float = 0.0
     has_retried: bool = False  # whether its last batch was a held event
-    error: errors.KafkaError | None = None  # why it takes no events now
+    error: errors.LogeionError | None = None  # why it takes no events now
     since: float = 0.0
     logged: float = 0.0
 
@@ -65,11 +68,22 @@ def has_ready_events(sql: Sql) -> bool:
     return bool(sql.execute(select, *[now_ms()] * 3))
 
 
+def _blocked_column(refusal: BaseException) -> str | None:
+    """The column whose value the later events share that must wait behind a refused one. None: try again at once."""
+    is_denied = isinstance(refusal, RegistryError) and refusal.status in (401, 403)
+    if is_denied or isinstance(refusal, (*TOPIC_REFUSALS, errors.ConfigError)):
+        return "topic"
+    return "key_hash" if isinstance(refusal, (*EVENT_REFUSALS, RegistryError)) else None
+
+
 class Publisher:
     """Publishes with a producer that has fenced the other relays. It changes ``troubles``, which outlives it."""
 
-    def __init__(self, client: Client, sql: Sql, producer: Producer, troubles: dict[str, Trouble]) -> None:
+    def __init__(
+        self, client: Client, sql: Sql, producer: Producer, schema_ids: SchemaIds, troubles: dict[str, Trouble]
+    ) -> None:
         self._client, self._sql, self._producer, self._troubles = client, sql, producer, troubles
+        self._schema_ids = schema_ids
 
     def publish_next_batches(self) -> bool:
         """Publishes the shared batch, and a batch of one topic in trouble. Returns whether there was any work."""
@@ -132,7 +146,7 @@ class Publisher:
         if unavailable:
             self._postpone_topic(first, trouble, unavailable[topic])
             return False
-        trouble.error = None
+        earlier_error, trouble.error = trouble.error, None
         # An event that has failed before goes alone.
         batch = list(itertools.takewhile(lambda its: its.retry_ms is None and now <= its.deadline_ms, events)) or [
             first
@@ -143,11 +157,15 @@ class Publisher:
             trouble.limit = min(2 * limit, BATCH_EVENTS)
             if not held and limit == BATCH_EVENTS:
                 del self._troubles[topic]
-        elif len(batch) == 1 and isinstance(refusal, TOPIC_REFUSALS + EVENT_REFUSALS):
-            self._hold_back_events(batch, "topic" if isinstance(refusal, TOPIC_REFUSALS) else "key_hash", str(refusal))
+        elif isinstance(refusal, RegistryUnavailableError):
+            trouble.error = earlier_error
+            self._postpone_topic(first, trouble, refusal)
+            return False
+        elif len(batch) == 1 and (column := _blocked_column(refusal)):
+            self._hold_back_events(batch, column, str(refusal))
         return True
 
-    def _postpone_topic(self, first: Event, trouble: Trouble, error: errors.KafkaError) -> None:
+    def _postpone_topic(self, first: Event, trouble: Trouble, error: errors.LogeionError) -> None:
         now = clock.now()
         if trouble.error is None:
             trouble.since = trouble.logged = now
@@ -194,12 +212,17 @@ class Publisher:
             "SELECT event_id, event_key, event_value, headers FROM logeion_outbox "
             f"WHERE event_id IN ({placeholders(ids)})"
         )
-        contents = {event_id: parts for event_id, *parts in self._sql.execute(select, *ids)}
+        rows = {event_id: parts for event_id, *parts in self._sql.execute(select, *ids)}
+        present = [event for event in batch if event.event_id in rows]  # an operator or another relay may delete one
+        try:
+            # In the order of the events, so that an older schema is registered before a newer one.
+            contents = [self._build_content(event.topic, rows[event.event_id]) for event in present]
+        except (errors.InvalidRecordError, errors.ConfigError, RegistryError) as error:
+            return error
         try:
             with self._producer.transaction():
-                for event in batch:
-                    if event.event_id in contents:  # else an operator or another relay has deleted it
-                        self._send_event(event, contents[event.event_id], len(topics[event.topic].partitions), now)
+                for event, content in zip(present, contents, strict=True):
+                    self._send_event(event, content, len(topics[event.topic].partitions), now)
                 self._flush({event.topic: topics[event.topic].topic_id for event in batch})
         except (errors.KafkaError, TransactionFailedError) as error:
             cause = error if isinstance(error, errors.KafkaError) else error.__cause__
@@ -209,12 +232,15 @@ class Publisher:
         self._sql.delete_by_event_ids("logeion_outbox", ids)
         return None
 
-    def _send_event(self, event: Event, content: Sequence[bytes | None], partitions: int, now: int) -> None:
-        key, value, packed = (None if part is None else bytes(part) for part in content)
-        try:
-            headers = HEADERS.decode(packed or b"")
-        except (msgspec.DecodeError, UnicodeError) as error:
-            raise errors.InvalidRecordError(f"the row's headers are damaged: {error}") from error
+    def _build_content(self, topic: str, columns: Sequence[bytes | None]) -> Content:
+        key, value, packed = (None if part is None else bytes(part) for part in columns)
+        headers, schemas = unpack_envelope(packed or b"")
+        if schemas:
+            value, key = self._schema_ids.prefix(SavedTopic(topic, schemas), value, key)
+        return key, value, headers
+
+    def _send_event(self, event: Event, content: Content, partitions: int, now: int) -> None:
+        key, value, headers = content
         headers.append((HEADER, f"{event.event_id}:{event.deadline_ms}:{event.topic}".encode()))
         # A repeat must follow the first copy in its partition: consumers forget events by partition.
         partition = int(event.event_id, 16) % partitions if key is None else by_murmur2(key, partitions)

@@ -22,6 +22,7 @@ from ..blocking.client import Client
 from ..stop_signals import stop_on_sigterm
 from .locks import Sweeper
 from .publisher import POLL_S, Publisher, Trouble, has_ready_events
+from .schema_ids import SchemaIds
 from .sql import OUTAGE_S, Sql, run_with_reconnects
 
 LEASE_S = 10.0
@@ -35,6 +36,9 @@ def run_relay(
 
     ``database`` is Django's connection, SQLAlchemy's Engine, or a function that opens a DB-API connection. Of several
     relays one publishes, and another takes over when that one has been silent for 10 seconds.
+
+    It registers or looks up the schemas of events as a producer of ``client`` would. While the registry is down, the
+    topics that need it wait. With ``until="end"`` it raises RegistryUnavailableError after a minute of that.
 
     Runs until ``stop`` is set. With ``until="end"`` it returns once no event is ready. An error of the database or the
     cluster is logged and retried, and raised after a minute without success. Raises ConfigError.
@@ -105,7 +109,8 @@ class Relay:
             stack.callback(producer.close, 0)
             producer.init_transactions()
             renewed = clock.now()
-            publisher, sweeper = Publisher(self._client, sql, producer, self._troubles), Sweeper(sql)
+            schema_ids = stack.enter_context(contextlib.closing(SchemaIds(self._client.cluster)))
+            publisher, sweeper = Publisher(self._client, sql, producer, schema_ids, self._troubles), Sweeper(sql)
             while True:
                 if has_worked := publisher.publish_next_batches():
                     sweeper.sweep_next_range()

@@ -9,6 +9,7 @@ from .sql import adapt_connection
 # Indexes are written as UNIQUE constraints, because MySQL has no CREATE INDEX IF NOT EXISTS.
 TABLES = {
     # Events that are not published yet. A refused one ``blocks`` its key's hash or its topic until ``retry_ms``.
+    # envelope.py has the formats of ``headers``.
     "logeion_outbox": """
         id {serial}, event_id VARCHAR(32) NOT NULL UNIQUE, topic VARCHAR(249) NOT NULL, key_hash VARCHAR(32) NOT NULL,
         event_key {bytes}, event_value {bytes}, headers {bytes} NOT NULL, size BIGINT NOT NULL,

@@ -239,7 +239,7 @@ def test_bad_arguments_save_nothing(db, logeion_client):
         ((connection, "a b", b""), {}, "no topic's name"),
         ((connection, None, b""), {}, "name must be a str"),
         ((connection, "a", "text"), {}, "takes bytes"),
-        ((connection, logeion.Topic("a", value=int, codec="avro"), 1), {}, "schema registry"),
+        ((connection, logeion.Topic("a", value=int, codec="avro"), "1"), {}, "int"),
         ((connection, "a", b""), {"publish_within": 0}, "positive"),
         ((connection, "a", b""), {"ordered": "no"}, "ordered"),
         ((connection.cursor(), "a", b""), {}, "Cursor is no connection"),

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.released import applications, copies, databases, topics
+from tests.released import applications, copies, databases, outbox_schemas, topics
 
 SAMPLES = Path(__file__).with_name("samples")
 LAUNCHER_FILES = ("log", "ready", "ready.json")
@@ -30,6 +30,7 @@ KINDS = {
     "applications": Kind(applications.write, applications.check),
     "copies": Kind(copies.write, copies.check),
     "databases": Kind(databases.write, databases.check),
+    "outbox-schemas": Kind(outbox_schemas.write, outbox_schemas.check),
 }
 
 
