@@ -33,7 +33,7 @@ class ArgumentError(ConfigError, TypeError):
     """An argument or a setting has the wrong type. The message names it. It is a TypeError too."""
 
 
-class HandlerNotRunError(ConfigError):
+class HandlerNotRunError(ArgumentError):
     """Internal: a call of the handler does not do the handler's work. No retry would."""
 
 
@@ -105,11 +105,11 @@ class LockLostError(ClientError):
 
 
 class RejectError(ClientError):
-    """Raise this in a handler of ``run`` to give its record up without a retry. The dead letter has the message.
+    """Raise this in a handler to give its record up without a retry. The dead letter has the message.
 
-    Without a group, or with ``safe=False``, this error ends a consumer's ``run`` as any other does. It is also an
-    ordinary error in a consumer's loop, in ``run_consumer`` and in a processor. For a queue's job it means
-    ``job.reject``.
+    That works in a group's ``run``, in ``run_consumer``, and in a processor with any ``on_error``. For a queue's job it
+    means ``job.reject``. It is an ordinary error in a consumer's loop, and in a ``run`` without a group or with
+    ``safe=False``.
     """
 
     def __init__(self, message: str = "", hint: str = "") -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import math
 import shlex
 import threading
 import time
@@ -15,19 +16,22 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Any, Unpack, cast
 
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
+from logeion.wire.letter_topics import default_dead_letter_topic
 
 from .. import clock, crashes, telemetry
 from ..arguments import with_argument_checks
 from ..blocking.batch_sends import with_its_sends
 from ..blocking.client import Client
 from ..blocking.consumer import Consumer
-from ..errors import ArgumentError, ClientError
+from ..errors import ClientError, HandlerNotRunError, RejectError, RetryLaterError
+from ..handlers.failure_log import describe_error
 from ..positions import TopicPartition
 from ..settings import ConsumerSettings, validate_settings
 from ..stop_signals import stop_on_sigterm
-from ..topics import DecodeError, Record, Topic
+from ..topics import DecodeError, Record, Topic, topic_name_of
 from .applied import Applied
 from .failures import is_conflict, is_temporary
+from .letters import Letters
 from .outbox import HEADER
 from .pace import Pace
 from .reading import StoredRecord, read_records
@@ -47,10 +51,10 @@ FIXED: ConsumerSettings = {
     "isolation_level": "read_committed",
     "safe": False,
 }
-_ENDS_AT_ERROR = "a handler's error ends it, without a retry or a dead letter. To pass a record, catch its error"
+_ENDS_AT_ERROR = "a handler's error ends it. Raise RejectError for a dead letter, or RetryLaterError for a retry"
 # The settings of a consumer that ``run_consumer`` would not obey, each with the reason.
 NOT_OBEYED = {
-    **dict.fromkeys(("safe", "max_attempts", "retry_delays_ms", "dead_letter_topic"), _ENDS_AT_ERROR),
+    **dict.fromkeys(("safe", "max_attempts", "retry_delays_ms"), _ENDS_AT_ERROR),
     **dict.fromkeys(("enable_auto_commit", "auto_commit_interval_ms"), "each transaction stores its offsets"),
     "auto_offset_reset": "it goes on at the offsets in logeion_offsets, and a new group at the oldest record",
     "isolation_level": "it applies only committed records",
@@ -59,17 +63,12 @@ NOT_OBEYED = {
 ROW = "WHERE group_id = ? AND topic = ? AND partition_id = ?"
 # After a refusal, ``topic_id`` ends with this mark and the offset. The refusal lasts while that offset is stored.
 REFUSED = " not "
+NOT_RUN = "handler must be a plain function: the body of an `async def` or a generator would never run"
+WARN_EVERY_S = 60.0
 
 
 class StoredOffsetError(ClientError):
     """The offsets in the database do not fit the topic. Going on could skip records, or apply them twice."""
-
-
-class HandlerNotRunError(ArgumentError):
-    """Calling the handler has not run its body."""
-
-    def __init__(self) -> None:
-        super().__init__("handler must be a plain function: the body of an `async def` or a generator would never run")
 
 
 @with_argument_checks
@@ -91,8 +90,12 @@ def run_consumer(
     A new group starts at the beginning of the topics. ``logeion group reset`` has no effect: the
     next start logs that, with the SQL statement that does what the reset has asked.
 
-    ``settings`` are those of a consumer. Those about retries, dead letters, commits, the start and the isolation do not
-    apply, and raise ConfigError.
+    RejectError from the handler makes a dead letter, in ``dead_letter_topic`` or else in ``dlq.<group>``. After
+    RetryLaterError the record's partition waits, and the others go on; with ``until="end"`` that error is raised. Both
+    roll the transaction back, so the handler gets its earlier records again.
+
+    ``settings`` are those of a consumer. Those about retries, commits, the start and the isolation do not apply, and
+    raise ConfigError.
 
     Runs until ``stop`` is set, or with ``until="end"`` to the topics' end. An error of the database or the cluster is
     logged and retried, and raised after a minute without success. After any other error of the handler, the records
@@ -105,10 +108,14 @@ def run_consumer(
     if not topics or not 0 < len(group) <= 255:
         raise ConfigError("run_consumer() needs at least one topic, and a group's name of 1 to 255 characters")
     if inspect.iscoroutinefunction(handler):
-        raise HandlerNotRunError
-    member = Member(client, topics, group, handler, _complete_settings(group, dict(settings)))
+        raise HandlerNotRunError(NOT_RUN)
+    taken = _complete_settings(group, dict(settings))
+    if (letters_topic := taken.pop("dead_letter_topic", "")) and letters_topic in map(topic_name_of, topics):
+        raise ConfigError(f"run_consumer() would read its own dead letters in {letters_topic!r}: name another topic")
+    letters = Letters(client.cluster, group, letters_topic or default_dead_letter_topic(group))
+    member = Member(client, topics, group, handler, taken, letters)
     stop = stop or threading.Event()
-    with member.consumer, stop_on_sigterm(stop.set):
+    with member.consumer, contextlib.closing(letters), stop_on_sigterm(stop.set):
         run_with_reconnects(f"the consumer of group {group!r}", database, member.run_steps, stop)
 
 
@@ -126,9 +133,23 @@ class Member:
     """One member of the group. Only the caller's thread uses the database, as Django and SQLite demand."""
 
     def __init__(
-        self, client: Client, topics: Sequence[Any], group: str, handler: Handler, settings: ConsumerSettings
+        self,
+        client: Client,
+        topics: Sequence[Any],
+        group: str,
+        handler: Handler,
+        settings: ConsumerSettings,
+        letters: Letters,
     ) -> None:
-        self._client, self._group, self._handler = client, group, handler
+        self._client, self._group, self._handler, self._letters = client, group, handler, letters
+        # The handler's errors that say what to do with a record, as far as this member can do it.
+        self._verdicts: tuple[type[RejectError | RetryLaterError], ...] = ()
+        if letters.topic not in map(topic_name_of, topics):  # else each letter would make the next
+            self._verdicts += (RejectError,)
+        if settings.get("until") != "end":
+            self._verdicts += (RetryLaterError,)
+        self._retry_at: dict[TopicPartition, float] = {}  # of the partitions that are paused for a RetryLaterError
+        self._warn_at = -math.inf
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
         self._write_lock = WriteLockSchedule()
@@ -169,6 +190,7 @@ class Member:
             if self._must_seek.is_set():
                 self._seek_to_stored_offsets(sql)
                 self._shown.take_over(self._read_from)
+            self._resume_due_partitions()
             records = self._poll_records(sql)
             try:
                 ends = {tp: self.consumer.position(tp) for tp in self._read_from}
@@ -188,6 +210,13 @@ class Member:
             if self.consumer.at_end:
                 return
             yield bool(records)
+
+    def _resume_due_partitions(self) -> None:
+        for tp in [tp for tp, at in self._retry_at.items() if at <= clock.now()]:
+            del self._retry_at[tp]
+            if tp in self._read_from:
+                with contextlib.suppress(KeyError):  # a rebalance has taken it meanwhile
+                    self.consumer.resume(tp)
 
     def _poll_records(self, sql: Sql) -> list[StoredRecord]:
         records: list[StoredRecord] = []
@@ -252,7 +281,7 @@ class Member:
                 if row[0].partition(REFUSED)[0] != ids[tp.topic]:
                     self._adopt_recreated_topic(sql, tp, ids[tp.topic], row[1])
                 self.consumer.seek(tp, row[1])
-                self.consumer.resume(tp)
+                (self.consumer.pause if tp in self._retry_at else self.consumer.resume)(tp)
                 self._read_from[tp] = row[1]
         except KeyError:
             self._must_seek.set()  # a rebalance has taken the partition meanwhile
@@ -327,19 +356,52 @@ class Member:
         If a record fails, commits those before it, and names it in the error.
         """
         while True:
-            self._handling, self._may_blame_record = None, False
             try:
                 left = self._apply_in_transaction(sql, records, ends)
             except TransactionEndedError, HandlerNotRunError:
                 raise
             except Exception as error:
-                self._on_apply_failed(sql, records, error)
-                raise
+                if (index := self._handling) is None or not isinstance(error, self._verdicts):
+                    self._on_apply_failed(sql, records, error)
+                    raise
+                earlier, record, records = records[:index], records[index], records[index + 1 :]
+                if earlier and not self._apply_all_records(sql, earlier, {its.tp: its.offset + 1 for its in earlier}):
+                    return False
+                if isinstance(error, RetryLaterError):
+                    records, ends = [its for its in records if its.tp != record.tp], ends | {record.tp: record.offset}
+                    may_go_on = self._postpone(record, error)
+                else:
+                    may_go_on = self._set_aside(sql, record, error)
+                if not may_go_on:
+                    return False
+                continue
             if sql.dialect == "sqlite" and (pause_s := self._write_lock.on_commit(clock.now())):
                 time.sleep(pause_s)
             if not left:
                 return left is not None
             records = left
+
+    def _set_aside(self, sql: Sql, record: StoredRecord, rejection: RejectError) -> bool:
+        """Stores the record's letter, and then passes its offset. Returns False if the member must seek."""
+        self._letters.store(record, rejection)
+        # At once, because a later record's failure would bring this one back, and with it a second letter.
+        return self._apply_all_records(sql, [], {record.tp: record.offset + 1})
+
+    def _postpone(self, record: StoredRecord, request: RetryLaterError) -> bool:
+        """Pauses the record's partition before it. Returns False if the member must seek."""
+        self._retry_at[record.tp] = clock.now() + max(request.after, POLL_S)
+        if clock.now() >= self._warn_at:
+            self._warn_at = clock.now() + WARN_EVERY_S
+            log.warning(
+                "group %r waits for %g s at %s[%d] offset %d: %s",
+                self._group, request.after, *record.tp, record.offset, describe_error(request),
+            )  # fmt: skip
+        try:
+            self.consumer.pause(record.tp)
+            self.consumer.seek(record.tp, record.offset)
+        except KeyError:  # a rebalance has taken the partition meanwhile
+            return False
+        return True
 
     def _on_apply_failed(self, sql: Sql, records: list[StoredRecord], error: Exception) -> None:
         bad = self._handling
@@ -381,6 +443,7 @@ class Member:
         self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]
     ) -> list[StoredRecord] | None:
         """Runs one transaction, and returns the records that it had no time for. None: the member must seek."""
+        self._handling, self._may_blame_record = None, False
         ids = self._fetch_topic_ids(list(ends))
         left: list[StoredRecord] = []
         self._write_lock.on_begin(clock.now())
@@ -457,6 +520,6 @@ def _check_handler_ran(result: object) -> None:
     """Raises if this is the result of a handler that has not begun. A decorator can hide an ``async def``."""
     if inspect.iscoroutine(result) or inspect.isgenerator(result):
         result.close()
-        raise HandlerNotRunError
+        raise HandlerNotRunError(NOT_RUN)
     if inspect.isasyncgen(result):
-        raise HandlerNotRunError
+        raise HandlerNotRunError(NOT_RUN)

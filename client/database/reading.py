@@ -19,13 +19,14 @@ class StoredRecord:
     def __init__(self, handout: Handout[Any, Any], tp: TopicPartition, fetched: Any, decoded: Record[Any, Any]) -> None:
         self.tp: TopicPartition = tp
         self.offset: int = decoded.offset
-        self._handout, self._fetched = handout, _copy_record(fetched)
+        self.fetched: Any = _copy_record(fetched)
+        self._handout = handout
         self._unused: Record[Any, Any] | None = decoded
 
     def decode_fresh_copy(self) -> Record[Any, Any]:
         """A record that no earlier call has returned."""
         record, self._unused = self._unused, None
-        return self._handout.decode_again(self.tp, _copy_record(self._fetched)) if record is None else record
+        return self._handout.decode_again(self.tp, _copy_record(self.fetched)) if record is None else record
 
 
 def read_records(subscriber: Subscriber[Any, Any], most: int, timeout_s: float) -> list[StoredRecord]:

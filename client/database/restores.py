@@ -66,7 +66,7 @@ def find_data_loss_evidence(
         return f"the partition ends at offset {end}"
     with sql.transaction():
         newest = applied.newest_event()
-    # An operator may have skipped an event, and compaction may have removed one. Only both together are evidence.
+    # An event may be skipped or rejected, and compaction may have removed one. Only both together are evidence.
     if newest is None or not committed <= newest.offset < stored:
         return None
     if newest.id in [event.id for event in run(read_events(newest.offset, newest.offset + 1))]:

@@ -290,7 +290,6 @@ def test_relay_and_consumer_go_on_after_their_connections_are_cut(db, background
         {"safe": True},
         {"max_attempts": 5},
         {"retry_delays_ms": [10]},
-        {"dead_letter_topic": "dead"},
         {"enable_auto_commit": True},
         {"auto_commit_interval_ms": 100},
         {"auto_offset_reset": "latest"},
