@@ -159,6 +159,7 @@ class Driver:
                     self._commit_task(machine)
                     raise
                 self._commit_task(machine)
+        self._notices.log_waits(self.processor, self._machines, self.now_ms / 1000)
 
     def _decode_record[K, V](self, topic: Topic[K, V], where: TopicPartition, raw: RawRecord) -> Record[K, V]:
         if topic.types[2] != "avro":

@@ -21,12 +21,14 @@ class StreamsError(ClientError):
 class ProcessingError(StreamsError):
     """A record or a timer has failed, with ``on_error="stop"``. ``__cause__`` is the handler's or the codec's error.
 
+    A run with ``until="end"`` also raises it for a RetryLaterError, whatever ``on_error`` says.
+
     For a timer or a closing window, ``topic`` is its changelog and ``offset`` is -1.
     """
 
-    def __init__(self, topic: str, partition: int, offset: int, message: str) -> None:
+    def __init__(self, topic: str, partition: int, offset: int, message: str, hint: str = "") -> None:
         super().__init__(
-            message, 'mend the handler, or go on with Processor(…, on_error="skip") or "dead-letter:<topic>"'
+            message, hint or 'mend the handler, or go on with Processor(…, on_error="skip") or "dead-letter:<topic>"'
         )
         self.topic: str = topic
         self.partition: int = partition

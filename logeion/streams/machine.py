@@ -11,7 +11,7 @@ import msgspec
 
 from logeion.client import telemetry
 from logeion.client.address_secrets import remove_address_secrets
-from logeion.client.errors import said
+from logeion.client.errors import RejectError, RetryLaterError, said
 from logeion.client.letters.headers import ERROR_TEXT_MAX, Death, iter_letter_forms
 from logeion.client.positions import TopicPartition
 from logeion.client.registry.readers import Read, SchemaNeededError
@@ -64,6 +64,18 @@ class Failure(NamedTuple):
     text: str
 
 
+class Wait(NamedTuple):
+    """A task does nothing for a while, because a call has raised RetryLaterError."""
+
+    since_ms: int
+    for_ms: float
+    text: str
+
+
+class _MustWaitError(Exception):
+    """Ends a task's turn before the call that it will repeat."""
+
+
 class Machine:
     """Task ``partition`` of ``partitions``. ``store`` has its committed state, and ``checkpoint`` is from there.
 
@@ -85,6 +97,7 @@ class Machine:
         self.partition: int = partition
         self.failures: list[Failure] = []  # the uncommitted calls that were skipped or dead-lettered
         self.late_letters: list[LateLetter] = []  # the uncommitted ones
+        self.wait: Wait | None = None
         self.keys: KeyCheck | None = None  # the tasks of a process share one
         self.doubts_clock: bool = False  # the wall clock has just stepped, so ``idle`` must not follow it yet
         self._processor = processor
@@ -154,8 +167,8 @@ class Machine:
 
     @property
     def is_waiting_for_input(self) -> bool:
-        """Whether nothing can be processed before a record of an input that lags has arrived."""
-        if self._exchange is not None and self._exchange.needs_records:
+        """Whether nothing can be processed before a record of an input that lags has arrived, or a wait is over."""
+        if self.wait is not None or (self._exchange is not None and self._exchange.needs_records):
             return True
         return any(source.lags and not source.records for source in self._inputs)
 
@@ -203,7 +216,9 @@ class Machine:
         """
         draft = self._draft
         draft.wall_ms, full = wall_ms, draft.size + room_bytes
-        self._rested = False
+        if self.wait is not None and 0 <= wall_ms - self.wait.since_ms < self.wait.for_ms:
+            return False
+        self._rested, self.wait = False, None
         token = CURRENT.set(draft)
         try:
             if self._mark is None or (self._mark.idle and self.buffered_record_count):
@@ -214,6 +229,9 @@ class Machine:
             else:
                 self._rested = True
             self._send_watermark(idle=self._time.is_idle)
+        except _MustWaitError:
+            self._send_watermark(idle=False)
+            return False
         finally:
             CURRENT.reset(token)
             if self._exchange is not None:
@@ -279,6 +297,7 @@ class Machine:
 
     def _handle_next_record(self, source: Input) -> None:
         draft, record = self._draft, source.head
+        source.head = None  # a handler may change its record, so a repeated call gets a new one
         draft.begin_handler_call(source.time_ms)
         draft.raw = source.records[0]
         source.calls += 1
@@ -293,7 +312,7 @@ class Machine:
                     for handler in handlers:
                         handler(record, self._task)
                 else:
-                    self._handle_with_key_sampling(source, handlers)
+                    self._handle_with_key_sampling(source, record, handlers)
             except Exception as error:
                 self._on_processing_failed(source.where, draft.raw, error)
             if draft.missed_by:
@@ -307,7 +326,7 @@ class Machine:
         death = late.describe_death(draft.missed_by, self._time.now_ms - draft.time_ms, self._partitions)
         self.late_letters.append(LateLetter(where, draft.raw.offset, len(draft.outputs)))
         addressed = late.address_to_windows(draft.raw, draft.missed_by)
-        self._add_dead_letter(self._processor.late_letters, where, addressed, death)
+        self._add_dead_letter(self._processor.letters_topic, where, addressed, death)
         draft.missed_by.clear()
 
     @contextlib.contextmanager
@@ -322,12 +341,12 @@ class Machine:
         finally:
             span.end(self._error_type)
 
-    def _handle_with_key_sampling(self, source: Input, handlers: list[Handler[Any, Any]]) -> None:
+    def _handle_with_key_sampling(self, source: Input, record: Any, handlers: list[Handler[Any, Any]]) -> None:
         source.calls, name = min(source.calls, 0), source.source.topic.name
         encoded = self._draft.raw.key if name == source.where.topic else None
-        with self._sample_used_keys(name, source.head.key, encoded or b""):
+        with self._sample_used_keys(name, record.key, encoded or b""):
             for handler in handlers:
-                handler(source.head, self._task)
+                handler(record, self._task)
 
     @contextlib.contextmanager
     def _sample_used_keys(self, name: str = "", key: object = None, encoded: bytes = b"") -> Iterator[None]:
@@ -358,16 +377,14 @@ class Machine:
         draft.begin_handler_call(due_ms)
         due = first.expire(draft, draft.rows[first], key)
         if due is not None:
-            if self._processor.policy != "stop":
-                draft.begin_handler_call(due_ms)  # a failed call is not repeated, so its row stays removed
             if telemetry.tracer is None:
-                self._run_due_callback(first.topic.name, due, due_ms)
+                self._run_due_callback(first, key, due, due_ms)
             else:
                 with self._trace_processing(TopicPartition(first.topic.name, self.partition), RawRecord(-1)):
-                    self._run_due_callback(first.topic.name, due, due_ms)
+                    self._run_due_callback(first, key, due, due_ms)
         return -1
 
-    def _run_due_callback(self, changelog: str, due: Due, due_ms: int) -> None:
+    def _run_due_callback(self, state: State[Any, Any], key: bytes, due: Due, due_ms: int) -> None:
         self._fired += 1
         try:
             if self._fired > FIRST_CALLS and self._fired % EVERY_CALLS:
@@ -377,8 +394,9 @@ class Machine:
                     due.call(self._task)
         except Exception as error:
             self._on_processing_failed(
-                TopicPartition(changelog, self.partition), RawRecord(-1, due_ms, due.key, due.value), error
+                TopicPartition(state.topic.name, self.partition), RawRecord(-1, due_ms, due.key, due.value), error
             )
+            state.expire(self._draft, self._draft.rows[state], key)  # the row is back, but its call is not repeated
 
     def _on_processing_failed(
         self, where: TopicPartition, raw: RawRecord, error: Exception, policy: tuple[str, str] | None = None
@@ -388,16 +406,26 @@ class Machine:
         if isinstance(error, StreamsError | StoreError):
             raise error
         action, dead_letters = policy or (self._processor.policy, self._processor.dead_letters)
+        exception = type(error).__name__
+        if isinstance(error, RejectError):
+            action, dead_letters = "dead-letter", self._processor.letters_topic
+            exception = "" if str(error) else exception  # a reason that the handler gave, as in a group's letter
         if isinstance(error, DecodeError) and error.raw is raw:
             text = said(error)
         else:
             what = f"offset {raw.offset}" if raw.offset >= 0 else f"key {raw.key!r}"
-            text = f"{where.topic}[{where.partition}] {what}: {type(error).__name__}: {error}"
+            text = ": ".join(filter(None, (f"{where.topic}[{where.partition}] {what}", exception, str(error))))
         text = remove_address_secrets(text)[:ERROR_TEXT_MAX]
+        if isinstance(error, RetryLaterError):
+            if self._to_end:
+                hint = 'run the processor again later: with until="end" it does not wait'
+                raise ProcessingError(*where, raw.offset, text, hint) from error
+            self.wait = Wait(self._draft.wall_ms, error.after * 1000, text)
+            raise _MustWaitError
         if action == "stop":
             raise ProcessingError(*where, raw.offset, text) from error
         if dead_letters:
-            death = Death(self._processor.name, text, type(error).__name__, 1, self._partitions)
+            death = Death(self._processor.name, text, exception, 1, self._partitions)
             self._add_dead_letter(dead_letters, where, raw, death)
         self._draft.size += len(text)
         self.failures.append(Failure(where.topic, self._error_type, text))

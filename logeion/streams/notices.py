@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from datetime import UTC, datetime, timedelta
 
 from .machine import Counts, Machine
@@ -10,7 +11,7 @@ from .processor import Processor
 
 log: logging.Logger = logging.getLogger("logeion.streams")
 
-LATE_WARNING_S = 60.0
+LATE_WARNING_S = WAIT_WARNING_S = 60.0
 ADVICE = "a longer grace= takes such records in"
 IDLE_ADVICE = (
     "idle= had let the time run on while an input was silent, which closed their windows. Give the Processor, and "
@@ -57,6 +58,14 @@ class Notices:
     def __init__(self) -> None:
         self._laggards: set[str] = set()
         self._next_s: dict[str, float] = {}  # by advice
+        self._next_wait_s = -math.inf
+
+    def log_waits(self, processor: Processor, machines: list[Machine], now_s: float) -> None:
+        """Tells of a task that waits after a RetryLaterError, at most once a minute."""
+        for machine in machines:
+            if machine.wait is not None and now_s >= self._next_wait_s:
+                self._next_wait_s = now_s + WAIT_WARNING_S
+                log.warning("%r waits for %g s at %s", processor, machine.wait.for_ms / 1000, machine.wait.text)
 
     def log_commit_warnings(
         self, processor: Processor, machine: Machine, counts: Counts, now_s: float, *, has_letters: bool = True

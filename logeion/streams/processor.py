@@ -65,6 +65,9 @@ class Processor:
     "dead-letter:<topic>". After ``idle`` seconds at the end of all inputs, stream time runs on by the clock; None: it
     never does. With ``check_keys`` it stops when a sample shows equal keys that do not meet.
 
+    Two errors of a handler override ``on_error``. RejectError makes a dead letter, in the topic that ``on_error``
+    names, or else in ``dlq.<name>``. After RetryLaterError the task waits, and then repeats the call.
+
     All methods raise ConfigError.
 
     A topic's own ``on_decode_error`` overrides ``on_error``. A value or output of more than 1,048,000 bytes raises in
@@ -108,7 +111,7 @@ class Processor:
         self.name: str = name
         self.policy: str = policy
         self.dead_letters: str = dead_letters
-        self.late_letters: str = dead_letters or default_dead_letter_topic(name)
+        self.letters_topic: str = dead_letters or default_dead_letter_topic(name)  # for late and rejected records
         self.idle_s: float | None = idle
         self.check_keys: bool = check_keys
         self.sources: dict[str, ProcessorInput] = {}  # the topics of which each task reads one partition

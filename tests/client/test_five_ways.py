@@ -204,8 +204,8 @@ FAILURES = {
     ("RejectError", "loop"): [Result(AHEAD, logeion.RejectError)],
     ("RejectError", "run"): [Result(LETTER), Result(LETTER)],
     ("RejectError", "queue"): [Result(LETTER), Result(LETTER)],
-    ("RejectError", "run_consumer"): [Result(AHEAD, logeion.RejectError)],
-    ("RejectError", "processor"): [Result(AHEAD, ProcessingError)],
+    ("RejectError", "run_consumer"): [Result(LETTER), Result(LETTER)],
+    ("RejectError", "processor"): [Result(LETTER), Result(LETTER)],
 }
 CAUSES = {
     "failed send": "max.message.bytes",
@@ -273,7 +273,8 @@ OPTIONS = {
     "loop": {"max_attempts": LOGGED, "dead_letter_topic": LOGGED, "group_remote_assignor": LOGGED, "max_jobs": REFUSED},
     "run": {"max_poll_records": LOGGED, "group_remote_assignor": LOGGED, "max_jobs": REFUSED},
     "queue": dict.fromkeys(VALUES.keys() - {"max_jobs"}, REFUSED),
-    "run_consumer": dict.fromkeys(VALUES.keys() - {"max_poll_records"}, REFUSED) | {"group_remote_assignor": LOGGED},
+    "run_consumer": dict.fromkeys(VALUES.keys() - {"max_poll_records", "dead_letter_topic"}, REFUSED)
+    | {"group_remote_assignor": LOGGED},
     "processor": dict.fromkeys(VALUES, REFUSED),
 }
 

@@ -35,7 +35,7 @@ class LateLetters:
         """Creates the topic if it is missing, or notes a refusal. Raises LogeionError in an outage."""
         if clock.now() < self._check_at:
             return
-        topic, writer = self._processor.late_letters, LetterWriter(self._cluster, self._processor.name)
+        topic, writer = self._processor.letters_topic, LetterWriter(self._cluster, self._processor.name)
         try:
             await self._cluster.retrying(lambda: writer.prepare(topic), what=f"the topic {topic!r}")
         except (KafkaError, ConfigError) as error:
@@ -66,7 +66,7 @@ class LateLetters:
             log.warning(
                 "%r goes on without dead letters for late records: %s. It cannot write to the topic %s (%s). It needs "
                 "Create and Write there, or a topic of its own as the window's late=",
-                *(self._processor, places, shlex.quote(self._processor.late_letters), self._reason),
+                *(self._processor, places, shlex.quote(self._processor.letters_topic), self._reason),
             )
             self._unkept.clear()
             self._report_at = clock.now() + AGAIN_S

@@ -176,7 +176,7 @@ class Runtime:
         closing.push_async_callback(self._group.close)
         if settings.leaves:
             self._group.member.leave_at_close()
-        letters = {processor.dead_letters, *(source.topic.dead_letters for source in processor.sources.values())}
+        letters = {processor.letters_topic, *(source.topic.dead_letters for source in processor.sources.values())}
         writer_id = f"{processor.name}.{settings.instance_id}"
         self._writer = Writer(cluster, writer_id, settings.transaction_timeout_ms, letters)
         closing.push_async_callback(self._writer.close)
@@ -448,6 +448,7 @@ class Runtime:
         began = now()
         self._busy = any(self._call_fetching_schemas(partial(process_task, machine)) for machine in machines)
         telemetry.HANDLER_TIME.add(now() - began, self._processor.name)
+        self._notices.log_waits(self._processor, machines, now())
         return self._busy
 
     def _trim_caches(self) -> None:

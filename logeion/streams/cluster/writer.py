@@ -49,9 +49,9 @@ class Writer:
             if isinstance(topic, Topic):
                 await self._registered.register_schemas(topic)
                 topic = topic.name
+            if topic in self._letters:  # each time, because a person may delete the topic to empty it
+                await try_to_create_letters_topic(self._cluster, topic)
             if topic not in self._partitions:
-                if topic in self._letters:
-                    await try_to_create_letters_topic(self._cluster, topic)
                 await require_topic(self._cluster, topic, auto_create=True)
                 self._partitions[topic] = await self.producer.prepare(topic)
 
