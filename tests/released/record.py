@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.released import applications, copies, databases, finished, topics
+from tests.released import applications, copies, databases, finished, outbox_schemas, topics
 
 SAMPLES = Path(__file__).with_name("samples")
 LAUNCHER_FILES = ("log", "ready", "ready.json")
@@ -31,6 +31,7 @@ KINDS = {
     "copies": Kind(copies.write, copies.check),
     "databases": Kind(databases.write, databases.check),
     "finished": Kind(finished.write, finished.check),
+    "outbox-schemas": Kind(outbox_schemas.write, outbox_schemas.check),
 }
 
 
