@@ -301,7 +301,8 @@ client-peer: tools ## run the integration tests of the client and of streams aga
 		tests/client/test_transactions.py tests/streams/test_broker.py tests/cli/test_letters.py -k 'not queues.md'
 	$(PY) -m tests.harness.peers fetch queues
 	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
-		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'
+		tests/client/test_postponed_jobs.py tests/client/test_guide.py tests/cli/test_queue.py \
+		tests/interop/test_share_groups.py -k 'queue or share or postponed'
 
 .PHONY: acl-peer
 acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion with it on 10,000 sets of rules too

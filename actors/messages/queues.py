@@ -20,7 +20,8 @@ class StoredRange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Offsets in one state, which were delivered ``count`` times.
 
     Available records are held back until ``due_ms``, a time of day. Archiving records wait for their dead letters: a
-    worker has ``rejected`` them, or their attempts are used up.
+    worker has ``rejected`` them, or their attempts are used up. In available records, that flag says that a worker has
+    postponed them.
     """
 
     first: int
@@ -125,7 +126,8 @@ class Acknowledge(Message, frozen=True, kw_only=True):
     """Gateway to Queue: apply all of these (first, last, types), or none. The answer is ProgressStored.
 
     ``types`` has Kafka's numbers: one for the range, or one for each offset. Only with ``renews`` may it renew locks.
-    ``reasons`` are by the first offset of their range. So are the ``unstarted`` ranges, whose release is no attempt.
+    ``reasons`` are by the first offset of their range. So are the ``unstarted`` ranges, whose release is no attempt,
+    and the delays in ``postponed_ms``, which also make a release no attempt.
     """
 
     member: str
@@ -134,6 +136,7 @@ class Acknowledge(Message, frozen=True, kw_only=True):
     configs: dict[str, str] = {}
     reasons: dict[int, Reason] = {}
     unstarted: set[int] = set()
+    postponed_ms: dict[int, int] = {}
 
 
 class ReleaseLocks(Message, frozen=True, kw_only=True):

@@ -13,8 +13,8 @@ from ..messages import Acknowledge
 
 _SAME_TYPES = re.compile(rb"\x00+|\x01+|\x02+|\x03+|\x04+")
 _TYPES = bytes(range(ACK_RENEW + 1))
-# The type of a release whose records the program never got. Kafka has no such type.
-UNSTARTED = -1
+# Kafka lacks these types of a release: the program never got the records, or it wants them again later.
+UNSTARTED, POSTPONED = -1, -2
 
 
 def check_well_formed(message: Acknowledge, *, may_renew: bool) -> None:
@@ -39,8 +39,10 @@ def split_ranges_by_type(message: Acknowledge, start: int) -> Iterator[tuple[int
     for first, last, types in message.ranges:
         reason = message.reasons.get(first)
         if len(types) == 1:
-            is_unstarted = types[0] == ACK_RELEASE and first in message.unstarted
-            yield first, last, UNSTARTED if is_unstarted else types[0], reason
+            kind = types[0]
+            if kind == ACK_RELEASE:
+                kind = POSTPONED if first in message.postponed_ms else UNSTARTED if first in message.unstarted else kind
+            yield first, last, kind, reason
         else:
             for same in _SAME_TYPES.finditer(types, max(0, start - first)):
                 yield first + same.start(), first + same.end() - 1, types[same.start()], reason

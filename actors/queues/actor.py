@@ -339,7 +339,7 @@ class QueueShell(CompanionShell):
             self._partition.call(watch, on_reply=self._on_watch_response, timeout_s=WATCH_S)
         self._report_blocking_limit(machine)
         if machine.due_ms < math.inf:
-            step_ms = STEP_MS << (len(machine.delayed.all) // STEP_RUNS).bit_length()
+            step_ms = STEP_MS << ((len(machine.delayed.all) + len(machine.postponed.all)) // STEP_RUNS).bit_length()
             self._alarm.set_deadline((math.ceil(machine.due_ms / step_ms) * step_ms + 1 - self._clock_ms) / 1000)
         if machine.archiving.all and (self._mailing is None or self._mailing.done()):
             self._mailing = self.spawn(self._dead_letters.write_pending_dead_letters())

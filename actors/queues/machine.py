@@ -1,4 +1,4 @@
-"""The records of one group in one partition: which are available, locked, delayed or archiving. Pure.
+"""The records of one group in one partition: which are available, locked, delayed, postponed or archiving. Pure.
 
 Only unfinished records are kept, as runs. Every other record below ``end`` is finished, and no record from ``end`` on
 was ever delivered. So memory does not depend on the backlog.
@@ -20,11 +20,11 @@ from msgspec.structs import replace
 
 from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
 from logeion.wire.reasons import Reason
-from logeion.wire.schema.share_records import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE, ACK_RENEW
+from logeion.wire.schema.share_records import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE, ACK_RENEW, POSTPONED_MAX_MS
 
 from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, QueueProgress, StoredRange
 from ..rules.queue_settings import KEYS, QueueSettings
-from .acknowledgements import UNSTARTED, check_well_formed, split_ranges_by_type
+from .acknowledgements import POSTPONED, UNSTARTED, check_well_formed, split_ranges_by_type
 from .reasons import Reasons
 from .runs import Run, Runs
 
@@ -66,8 +66,13 @@ class QueueMachine:
         self.deleted: int = progress.deleted
         self.ready: Runs = Runs()
         self.delayed: Runs = Runs()
+        # The records that a worker has postponed, and those of them that are due. Both keep their ``due_ms``.
+        self.postponed: Runs = Runs()
+        self.resumed: Runs = Runs()
         self.locked: Runs = Runs()
         self.archiving: Runs = Runs()
+        self._available = (self.ready, self.delayed, self.postponed, self.resumed)
+        self._unfinished = (*self._available, self.locked, self.archiving)
         self.reasons: Reasons = Reasons()
         self.changes: list[StoredRange] = []
         # No lock and no delay ends before this time.
@@ -76,15 +81,16 @@ class QueueMachine:
         self._inherited_end = inherited_end
         # The records that have failed their first attempt since the last success.
         self._new_failures = 0
-        # Whether the last acquisition took records that had failed more than once.
-        self._has_retried = False
+        # Whether the last acquisition took resumed records, and the last other one those that had failed repeatedly.
+        self._has_resumed = self._has_retried = False
         for stored in progress.ranges:
             run = Run.from_stored(stored)
             if run.state == ARCHIVING:
                 self.archiving.add(run)
             else:
                 # The clock of the last leader may have been far ahead.
-                due_ms = min(run.due_ms, now_ms + settings.redelivery_delays_ms(run.count)[1])
+                longest_ms = POSTPONED_MAX_MS if run.is_postponed else settings.redelivery_delays_ms(run.count)[1]
+                due_ms = min(run.due_ms, now_ms + longest_ms)
                 self._make_available(replace(run, due_ms=due_ms, width=run.size), now_ms)
 
     # Questions
@@ -93,22 +99,24 @@ class QueueMachine:
     def start_offset(self) -> int:
         """Kafka's start offset: all records below it are finished."""
         start = self.end
-        for runs in (self.locked.all, self.ready.all, self.delayed.all, self.archiving.all):
-            if runs and runs[0].first < start:
-                start = runs[0].first
+        for runs in self._unfinished:
+            if runs.all and runs.all[0].first < start:
+                start = runs.all[0].first
         return start
 
     def has_acquirable_records(self, readable_end: float) -> bool:
         """Whether an acquisition would get anywhere, if the log can be read below this offset."""
         if self._free_lock_count() <= 0:
             return False
+        if self.resumed.all and self.resumed.all[0].first < readable_end:
+            return True
         if self.ready.all:
             return self.ready.all[0].first < readable_end
         return self.end < readable_end and self._new_record_capacity() > 0
 
     def blocking_limit(self, readable_end: float) -> str:
         """The name of the limit that withholds readable records; empty if there is none."""
-        first = self.ready.all[0].first if self.ready.all else self.end
+        first = min((runs.all[0].first for runs in (self.ready, self.resumed) if runs.all), default=self.end)
         if first >= readable_end or self.has_acquirable_records(readable_end):
             return ""
         if self.settings.limits_by_lock_count and self._free_lock_count() > 0:
@@ -121,16 +129,15 @@ class QueueMachine:
     def _new_record_capacity(self) -> int:
         if not self.settings.limits_by_lock_count:
             return max(self.start_offset, self._log_start) + self.settings.locks_max - self.end
-        unfinished = (self.locked, self.ready, self.delayed, self.archiving)
-        if sum(len(runs.all) for runs in unfinished) >= OPEN_RUNS_MAX:
+        if sum(len(runs.all) for runs in self._unfinished) >= OPEN_RUNS_MAX:
             return 0
-        return OPEN_RECORDS_MAX - sum(runs.size for runs in unfinished)
+        return OPEN_RECORDS_MAX - sum(runs.size for runs in self._unfinished)
 
     def pop_changes(self, *, whole: bool) -> QueueProgress:
         """What is to be stored: the changes since the last call, or the ``whole`` progress."""
         ranges, self.changes = self.changes, []
         if whole:
-            ranges = [run.to_stored() for runs in (self.ready, self.delayed, self.archiving) for run in runs.all]
+            ranges = [run.to_stored() for runs in (*self._available, self.archiving) for run in runs.all]
             ranges += (StoredRange(run.first, run.last, AVAILABLE, run.count - 1) for run in self.locked.all)
             ranges.sort(key=lambda stored: stored.first)
         return QueueProgress(self.end, ranges, self.dead, self.deleted)
@@ -143,14 +150,14 @@ class QueueMachine:
         """Lock records, the lowest offsets first. Returns each (first, last, delivery count), and the batches."""
         most = int(min(wish.max_records, self._free_lock_count()))
         acquisition = _Acquisition(wish, most)
-        # Retries take turns with the others, because many slow failures could keep all workers busy for hours.
-        if self._has_retried and self.settings.retry_delay_ms:
-            self._acquire_in_order(acquisition, batch_at, [run for run in self.ready.all if run.count < 2])
-        if not acquisition.runs:
+        # Resumed records take turns with all others, because they may be postponed for ever.
+        turns = (self._acquire_resumed, self._acquire_others)
+        for take in reversed(turns) if self._has_resumed else turns:
             acquisition.records = most
-            self._acquire_in_order(acquisition, batch_at, self.ready.all[:BATCHES_MAX])
-        if acquisition.runs:
-            self._has_retried = acquisition.runs[0].count >= 2
+            take(acquisition, batch_at)
+            if acquisition.runs:
+                self._has_resumed = acquisition.runs[0].is_postponed
+                break
         due_ms = now_ms + self.settings.lock_ms
         ranges: list[tuple[int, int, int]] = []
         for run in acquisition.runs:
@@ -163,12 +170,37 @@ class QueueMachine:
                 ranges.append((run.first, run.last, count))
         return ranges, acquisition.spans
 
+    def _acquire_resumed(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
+        """Take the runs that have been due for the longest time. By offset, the same ones would come again and again."""
+        if not self.resumed.all:
+            return
+        chosen, room = [], acquisition.records
+        for run in heapq.nsmallest(min(room, BATCHES_MAX), self.resumed.all, key=attrgetter("due_ms")):
+            if room > 0:
+                chosen.append(run)
+                room -= run.size
+        for run in sorted(chosen, key=attrgetter("first")):
+            if not self._acquire_again(acquisition, batch_at, run, self.resumed):
+                return
+
+    def _acquire_others(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
+        most = acquisition.records
+        # Retries take turns with the others, because many slow failures could keep all workers busy for hours.
+        if self._has_retried and self.settings.retry_delay_ms:
+            self._acquire_in_order(acquisition, batch_at, [run for run in self.ready.all if run.count < 2])
+        if not acquisition.runs:
+            acquisition.records = most
+            self._acquire_in_order(acquisition, batch_at, self.ready.all[:BATCHES_MAX])
+        if acquisition.runs:
+            self._has_retried = acquisition.runs[0].count >= 2
+
     def _acquire_in_order(self, acquisition: _Acquisition, batch_at: BatchAt, ready: list[Run]) -> None:
         """Take these ready runs, and then new records."""
-        if all(self._acquire_again(acquisition, batch_at, run) for run in ready) and not acquisition.throttled:
+        have_fitted = all(self._acquire_again(acquisition, batch_at, run, self.ready) for run in ready)
+        if have_fitted and not acquisition.throttled:
             self._acquire_new_records(acquisition, batch_at)
 
-    def _acquire_again(self, acquisition: _Acquisition, batch_at: BatchAt, run: Run) -> bool:
+    def _acquire_again(self, acquisition: _Acquisition, batch_at: BatchAt, run: Run, source: Runs) -> bool:
         """Returns whether the whole run has fitted."""
         first, most = run.first, self._redelivery_batch_limit(run)
         while first <= run.last:
@@ -178,12 +210,12 @@ class QueueMachine:
                 return False
             last = min(run.last, batch.last)
             if batch.span is None:
-                self._mark_finished(self.ready.pop_range(first, last))
+                self._mark_finished(source.pop_range(first, last))
             else:
                 if most is not None and not acquisition.runs:
                     acquisition.throttled, acquisition.records = True, min(acquisition.records, most)
                 last = acquisition.reserve_offsets(batch.span, first, last)
-                acquisition.runs += self.ready.pop_range(first, last)
+                acquisition.runs += source.pop_range(first, last)
             first = last + 1
         return True
 
@@ -243,6 +275,8 @@ class QueueMachine:
                 self._redeliver_or_mark_dead(runs, now_ms)
             elif kind == UNSTARTED:
                 self._undo_acquisition(runs)
+            elif kind == POSTPONED:
+                self._postpone(runs, now_ms + min(message.postponed_ms[first], POSTPONED_MAX_MS), now_ms)
             elif kind == ACK_REJECT:
                 for run in runs:
                     self._mark_dead(run, rejected=True)
@@ -261,11 +295,13 @@ class QueueMachine:
         return min(2 * self._new_failures, CROWDED_OUT_MAX * sum(run.size for run in accepted if run.count == 1))
 
     def _is_crowded(self) -> bool:
-        # Archiving records leave by themselves.
-        sets = (self.locked, self.ready, self.delayed)
-        return (
-            sum(len(runs.all) for runs in sets) >= CROWDED * OPEN_RUNS_MAX
-            or sum(runs.size for runs in sets) >= CROWDED * OPEN_RECORDS_MAX
+        """Archiving records leave by themselves. No record dies for a crowd of which most are postponed."""
+        tried, postponed = (self.locked, self.ready, self.delayed), (self.postponed, self.resumed)
+        ranges = [sum(len(runs.all) for runs in sets) for sets in (tried, postponed)]
+        records = [sum(runs.size for runs in sets) for sets in (tried, postponed)]
+        return any(
+            own > others and own + others >= CROWDED * limit
+            for (own, others), limit in ((ranges, OPEN_RUNS_MAX), (records, OPEN_RECORDS_MAX))
         )
 
     def _give_up_most_tried(self, most: int) -> None:
@@ -329,10 +365,12 @@ class QueueMachine:
             return
         for run in [run for run in self.locked.all if run.due_ms <= now_ms]:
             self._redeliver_or_mark_dead(self.locked.pop_range(run.first, run.last), now_ms)
-        for run in [run for run in self.delayed.all if run.due_ms <= now_ms]:
-            self.delayed.pop_range(run.first, run.last)
-            self._make_available(run, now_ms)
-        self.due_ms = min((run.due_ms for run in (*self.locked.all, *self.delayed.all)), default=math.inf)
+        for runs in (self.delayed, self.postponed):
+            for run in [run for run in runs.all if run.due_ms <= now_ms]:
+                runs.pop_range(run.first, run.last)
+                self._make_available(run, now_ms)
+        timed = (*self.locked.all, *self.delayed.all, *self.postponed.all)
+        self.due_ms = min((run.due_ms for run in timed), default=math.inf)
 
     def extend_locks(self, stalled_ms: int) -> None:
         """The Queue has not run for ``stalled_ms``, so it could read no acknowledgement and no renewal."""
@@ -344,7 +382,7 @@ class QueueMachine:
         Locked records stay with their workers.
         """
         self._log_start, deleted = log_start, 0
-        for runs in (self.ready, self.delayed):
+        for runs in self._available:
             if runs.all and runs.all[0].first < log_start:
                 gone = runs.pop_range(0, log_start - 1)
                 deleted += sum(run.size for run in gone)
@@ -361,6 +399,12 @@ class QueueMachine:
         """Takes an acquisition back. It was not stored, so this is no change to store."""
         for run in runs:
             self.ready.add(Run(run.first, run.last, count=run.count - 1, width=run.width))
+
+    def _postpone(self, runs: list[Run], due_ms: int, now_ms: int) -> None:
+        for run in runs:
+            postponed = Run(run.first, run.last, AVAILABLE, run.count - 1, due_ms, True, run.width)
+            self._make_available(postponed, now_ms)
+            self.changes.append(postponed.to_stored())
 
     def _redeliver_or_mark_dead(self, runs: list[Run], now_ms: int) -> None:
         for run in runs:
@@ -379,8 +423,10 @@ class QueueMachine:
 
     def _make_available(self, run: Run, now_ms: int) -> None:
         if run.due_ms > now_ms:
-            self.delayed.add(run)
+            (self.postponed if run.is_postponed else self.delayed).add(run)
             self.due_ms = min(self.due_ms, run.due_ms)
+        elif run.is_postponed:
+            self.resumed.add(run)
         else:
             self.ready.add(replace(run, due_ms=0))
 

@@ -41,6 +41,11 @@ class Run(msgspec.Struct, frozen=True):
         """How many offsets the run has."""
         return self.last - self.first + 1
 
+    @property
+    def is_postponed(self) -> bool:
+        """Whether a worker has chosen the run's delay."""
+        return self.rejected and self.state == AVAILABLE
+
     def to_stored(self) -> StoredRange:
         """The durable part of a run that is not locked."""
         return StoredRange(self.first, self.last, self.state, self.count, self.due_ms, self.rejected)

@@ -38,7 +38,7 @@ class Backlog(msgspec.Struct, frozen=True):
     locked: int | None = None
     """The records that workers hold."""
     delayed: int | None = None
-    """The records that wait for a retry."""
+    """The records that wait for a retry, or that a handler has postponed."""
     dead: int | None = None
     """The records that were rejected or out of attempts."""
     archiving: int | None = None

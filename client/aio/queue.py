@@ -111,10 +111,12 @@ class Queue[K, V]:
         """Calls ``handler`` with each job, in up to ``max_jobs`` tasks, until the queue is stopped.
 
         A job is accepted when the handler has returned, and its sends have succeeded. If one of those fails, or the
-        record cannot be decoded, the error is logged, the job is released, and the loop goes on.
+        record cannot be decoded, the error is logged, the job is released, and the loop goes on. A RetryLaterError of
+        the handler postpones the job: it comes again after that delay, and has used no attempt.
 
         Raises ConfigError, KafkaError, RegistryError, ClosedError.
-        With ``until="end"``, the call ends by raising the error of a job whose latest attempt has failed.
+        With ``until="end"``, the call ends by raising the error of a job whose latest attempt has failed. Without
+        one, it raises the RetryLaterError of the first job that it leaves postponed.
 
         In the main thread, SIGTERM means ``stop`` unless the program has a handler for it. The call then waits up to 20
         seconds for the running jobs, and ends the program. The process dies of the signal after its clean-up.

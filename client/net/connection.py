@@ -96,6 +96,7 @@ class Connection(asyncio.BufferedProtocol):
         self.client_id = client_id
         self.closed: bool = False
         self.versions: dict[int, int] = {}
+        self.postpones_jobs: bool = False
         self.keeps_old_records: bool = False
         self._takes_ids: set[int] = set()  # the APIs in which the broker identifies topics by id, too
         self._loop = asyncio.get_running_loop()
@@ -547,6 +548,7 @@ class Connection(asyncio.BufferedProtocol):
         spoken = cast(ApiVersionsResponse, answer)
         if spoken.error_code:
             raise for_code(spoken.error_code)(f"{self.address} refused ApiVersions")
+        self.postpones_jobs = spoken.postpones_jobs
         for theirs in spoken.api_keys:
             ours = APIS.get(theirs.api_key)
             if ours is None:

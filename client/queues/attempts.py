@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from .. import clock
-from ..errors import HandlerNotRunError
+from ..errors import HandlerNotRunError, RetryLaterError
 from ..handlers.context import own_app_context
 from ..handlers.django_connections import DjangoScope
 from ..handlers.failure_log import FailureLog
@@ -48,5 +48,7 @@ def guard_job_attempt(
             yield
     except HandlerNotRunError:
         raise
+    except RetryLaterError:
+        pass  # the job is postponed, and has not failed
     except Exception as error:
         failures.add(f"queue {group!r}: {job!r} has failed", error)

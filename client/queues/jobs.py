@@ -11,7 +11,7 @@ from logeion.wire.reasons import Reason
 
 from .. import clock, telemetry
 from ..arguments import with_argument_checks
-from ..errors import ClientError, RejectError
+from ..errors import ClientError, RejectError, RetryLaterError
 from ..forks import not_picklable_error, used_after_fork_error
 from ..letters.reasons import acknowledgement_reason
 from ..net.cluster import Cluster
@@ -78,6 +78,7 @@ class Job[K, V]:
 
     ``with job:`` (or ``async with``) accepts the job at the end of the block. An exception releases the job, and is
     raised on. Any thread may end a job, and no call waits for the broker. ``delivery_count`` is 1 at the first attempt.
+    After a RetryLaterError, the job comes again after that delay, with the same ``delivery_count``.
 
     An accepted job first waits for the records that it has sent. If one fails and the program has not looked at its
     error, the job is released instead.
@@ -111,6 +112,7 @@ class Job[K, V]:
         """The number of this attempt, from 1."""
         self._span: telemetry.Span | None = None
         self._failure = ""  # the type of the exception that has left ``with job:``
+        self._delay_s: float | None = None  # set if the job is postponed
         self._work: Work | None = None  # of its ``with``
         self._works: tuple[Work, ...] = ()  # all whose sends count for it
         self._outer_works: tuple[Work, ...] = ()
@@ -139,7 +141,9 @@ class Job[K, V]:
         """Gives the job back for a retry by any worker, unless its attempts are used up.
 
         A dead letter has the job's last ``reason``, as after ``reject``. ``with job:`` gives its exception as that.
+        If the reason is a RetryLaterError, the job waits for that delay, and has used no attempt.
         """
+        self._note_delay(reason)
         return self._acknowledge(ACK_RELEASE, acknowledgement_reason(reason))
 
     @with_argument_checks
@@ -165,6 +169,7 @@ class Job[K, V]:
         works.set(self._outer_works)
         if isinstance(error, BaseException):
             self._failure = telemetry.error_type_label(error)
+            self._note_delay(error)
         self._end_span()
         if not self._ended and not self._home.cluster.elsewhere:
             failure = ACK_REJECT if isinstance(error, RejectError) else ACK_RELEASE
@@ -175,6 +180,10 @@ class Job[K, V]:
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
         self.__exit__(kind, error, traceback)
+
+    def _note_delay(self, cause: object) -> None:
+        if isinstance(cause, RetryLaterError) and not self._ended:
+            self._delay_s = cause.after
 
     def _acknowledge(self, outcome: int, reason: Reason | None = None) -> Receipt:
         home = self._home
@@ -228,18 +237,23 @@ class Job[K, V]:
         return self._report_outcome(ACK_RELEASE, acknowledgement_reason(error), clock.now())
 
     def _report_outcome(self, outcome: int, reason: Reason | None, ended_at: float) -> None:
-        if self._lock.running_since is not None:
-            self._record_metrics(outcome, ended_at - self._lock.running_since)
+        if self._lock.running_since is None:
+            return
+        self._record_metrics(outcome, ended_at - self._lock.running_since)
+        if self._delay_s is None:
             self._home.worker.machine.end_job(self._lock, outcome, ended_at, reason)
+        else:
+            self._home.worker.machine.postpone_job(self._lock, self._delay_s, ended_at)
 
     def _end_span(self) -> None:
         if self._span is not None and not self._home.cluster.elsewhere:
             outcome = self._ended.get("outcome", ACK_ACCEPT)
-            self._span.end(self._failure or (None if outcome == ACK_ACCEPT else DONE[outcome]))
+            failure = self._failure or (None if outcome == ACK_ACCEPT else DONE[outcome])
+            self._span.end(failure if self._delay_s is None else None)
 
     def _record_metrics(self, outcome: int, took_s: float) -> None:
         group = self._home.group
-        telemetry.JOBS.add(1, group, self.topic, DONE[outcome])
+        telemetry.JOBS.add(1, group, self.topic, DONE[outcome] if self._delay_s is None else "postponed")
         telemetry.HANDLER_TIME.add(took_s, group)
-        if outcome != ACK_ACCEPT:
+        if outcome != ACK_ACCEPT and self._delay_s is None:
             telemetry.FAILED.add(1, group, self.topic, self._failure or DONE[outcome])

@@ -52,6 +52,7 @@ class Lock:
     outcome: int | None = None  # the type of the acknowledgement that ends the lock
     reason: Reason | None = None  # goes with the outcome
     unstarted: bool = False  # goes with a release: the program never got the job
+    postponed_ms: int = 0  # goes with a release: the program wants the job again after this time
     running_since: float | None = None  # None unless the program has the job, and has not ended it
     renewed_at: float = 0.0  # when the lock came, or when its last renewal was due
     entered: bool = False  # the program runs the job in a ``with``

@@ -1,7 +1,8 @@
 """What a queue's worker decides: whom to ask for jobs, when to renew locks, and what an answer means. Pure.
 
 A worker fetches only while its program asks for a job, and from one broker at a time. So it never holds more than
-``max_jobs`` jobs. Giving a surplus job back would not do: Apache Kafka counts that as one of the job's attempts.
+``max_jobs`` jobs. Giving a surplus job back would not do: Apache Kafka counts that as one of the job's attempts. For the
+same reason, a worker there holds its postponed jobs beyond that number.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import math
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from logeion.wire import apis
 from logeion.wire.errors import InvalidRecordStateError, KafkaError, LogeionError
@@ -19,6 +20,7 @@ from ..errors import LockLostError, error_from_code, said
 from ..net.backoff import Troubles
 from ..net.retries import retry_advice
 from ..permissions import add_missing_permission
+from .held import HeldJobs
 from .locks import Lock, LockReader, QueuePartition
 from .running import RunningJobs
 from .session import BrokerSession, Flight
@@ -57,7 +59,11 @@ class News:
 class WorkerMachine:
     """The sessions and locks of one worker. Times are in seconds of the caller's clock."""
 
-    def __init__(self, group: str, member_id: str, *, max_jobs: int, max_bytes: int, job_timeout_s: float) -> None:
+    def __init__(
+        self, group: str, member_id: str, *, max_jobs: int, max_bytes: int, job_timeout_s: float, to_end: bool = False
+    ) -> None:
+        """With ``to_end``, the jobs that the worker holds are left for the next run."""
+        self._to_end = to_end
         self._group, self._member_id = group, member_id
         self.max_jobs = max_jobs
         self._max_bytes, self._job_timeout_s = max_bytes, job_timeout_s
@@ -66,6 +72,8 @@ class WorkerMachine:
         self._troubles = Troubles()
         self._waiting = WaitingJobs(max_jobs)
         self._running = RunningJobs(max_jobs, job_timeout_s)
+        self.held: HeldJobs = HeldJobs()
+        self._has_held = False
         self._burst_until = -math.inf
         self._empty_fetches = 0
         self._active_at = 0.0  # when the program last asked for a job, or ended one
@@ -90,6 +98,10 @@ class WorkerMachine:
             if node not in self._sessions:
                 self._sessions[node] = BrokerSession(node, self._group, self._member_id)
             self._sessions[node].wanted.add(source)
+
+    def on_connected(self, node: int, *, postpones_jobs: bool) -> None:
+        """Notes what this broker can do. It may have been upgraded or rolled back since the last connection."""
+        self._sessions[node].postpones_jobs = postpones_jobs
 
     # The program's side
 
@@ -177,6 +189,27 @@ class WorkerMachine:
         else:
             self._fail_acknowledgement(lock, outcome)
 
+    def postpone_job(self, lock: Lock, delay_s: float, now: float) -> None:
+        """Ends a running job that is to run again after this delay, and to keep its attempt."""
+        session = self._sessions[lock.node]
+        lock.postponed_ms = max(1, math.ceil(min(delay_s * 1000, apis.POSTPONED_MAX_MS)))
+        self.end_job(lock, apis.ACK_RELEASE, now)
+        if lock.error is None and not session.postpones_jobs and not self._stopped:
+            # The next run gets a lock object of its own, because the program may keep this run's job and receipt.
+            del session.unsent[lock]
+            lock.settled = True
+            held = replace(lock, outcome=None, postponed_ms=0, entered=False, settled=False)
+            session.locks[lock.source, lock.first] = held
+            self.held.add(held, math.inf if self._to_end else now + lock.postponed_ms / 1000)
+            if not self._has_held:
+                self._has_held = True
+                self._news.warnings.append(
+                    f"broker {lock.node} cannot delay jobs, so this worker holds the postponed ones, such as {lock}. "
+                    "The partition's later jobs may have to wait"
+                )
+        elif not session.postpones_jobs:
+            lock.unstarted = True  # a node of 0.6.0 then gives the attempt back
+
     def release_undelivered_job(self, lock: Lock) -> None:
         """Releases a job that was taken, but has not reached the program."""
         lock.running_since = None
@@ -196,10 +229,10 @@ class WorkerMachine:
         return next(found, None) if self.running_count >= self.max_jobs else None
 
     def stop_fetching(self) -> None:
-        """Fetches no more jobs, and releases those that were fetched ahead."""
+        """Fetches no more jobs, and releases those that were fetched ahead or are held."""
         self._stopped = True
         self.end_burst()
-        for lock in self._waiting.remove_all():
+        for lock in (*self._waiting.remove_all(), *self.held.pop_due()):
             self._release_unstarted_job(lock)
 
     def close(self) -> None:
@@ -276,6 +309,9 @@ class WorkerMachine:
                 self._on_acknowledge_response(session, flight.acknowledged[source], error, now)
             if isinstance(entry, apis.ShareFetchPartitionData):
                 self._on_partition_fetched(session, source, entry, now)
+        if isinstance(answer, apis.ShareFetchResponse):
+            for lock in self.held.pop_due(now, self.max_jobs):  # so they take turns with fetched jobs
+                self._waiting.add(lock)
 
     def on_request_failed(self, flight: Flight, error: LogeionError, now: float) -> None:
         """Takes the error of a whole request. The session ends, so that both sides agree on its locks."""
@@ -299,7 +335,7 @@ class WorkerMachine:
                 if len(leading) > 1 and self._empty_fetches < len(leading):
                     wait_ms = 0  # another broker may have jobs
                 self._sessions[session.node] = self._sessions.pop(session.node)
-                left_ms = max(self._asked_until - now, 0.0) * 1000
+                left_ms = max(min(self._asked_until, self.held.due_at) - now, 0.0) * 1000
                 wait_ms = math.ceil(min(wait_ms, BUSY_WAIT_MS if self.running_count else ROUND_MS, left_ms))
                 return session.build_fetch_request(room, self._max_bytes, wait_ms, now)
         return None
@@ -362,6 +398,8 @@ class WorkerMachine:
     def _renew_locks(self, session: BrokerSession, now: float) -> None:
         session.renew_at = _next_renewal_time(session, now) if session.locks else math.inf
         left = not self.running_count and not self.askers and now - self._active_at >= LEFT_S
+        for lock in self.held.pop_due() if left else ():
+            self._release_unstarted_job(lock)
         for lock in session.locks.values():
             if lock.outcome is not None:
                 continue
@@ -422,6 +460,7 @@ class WorkerMachine:
         self._news.disconnect.append(session.node)
         for lock in session.reset_and_drop_locks():
             self._mark_lock_lost(session, lock, reason)
+        self.held.forget_lost_jobs()
 
     def _mark_lock_lost(self, session: BrokerSession, lock: Lock, reason: str, hint: str = "") -> None:
         self.end_burst()

@@ -41,6 +41,7 @@ class BrokerSession:
         self.unsent: dict[Lock, int] = {}
         self.flight: Flight | None = None
         self.lock_s: float = 0.0
+        self.postpones_jobs: bool = False  # otherwise the worker must hold a postponed job itself
         self.renew_at: float = math.inf
         # After an error, the times before which nothing is fetched, and nothing is acknowledged.
         self.fetch_from: float = 0.0
@@ -145,13 +146,13 @@ def _build_share_topics(
 def _build_ack_batches(kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
     """Ascending ranges. Neighbours with equal acknowledgements share a range."""
     ranges: list[apis.AcknowledgementBatch] = []
-    previous: tuple[int, Reason | None, bool] | None = None
+    previous: tuple[int, Reason | None, bool, int] | None = None
     for lock in sorted(kinds, key=attrgetter("first")):
-        acknowledgement = kinds[lock], lock.reason, lock.unstarted
+        acknowledgement = kinds[lock], lock.reason, lock.unstarted, lock.postponed_ms
         if ranges and ranges[-1].last_offset + 1 == lock.first and previous == acknowledgement:
             ranges[-1].last_offset = lock.last
         else:
-            reason = lock.reason or Reason()
-            ranges.append(apis.AcknowledgementBatch(lock.first, lock.last, [kinds[lock]], *reason, lock.unstarted))
+            tagged = *(lock.reason or Reason()), lock.unstarted, lock.postponed_ms
+            ranges.append(apis.AcknowledgementBatch(lock.first, lock.last, [kinds[lock]], *tagged))
             previous = acknowledgement
     return ranges

@@ -76,6 +76,7 @@ class Worker:
             max_jobs=limits["max_jobs"],
             max_bytes=limits["fetch_max_bytes"],
             job_timeout_s=limits["job_timeout_ms"] / 1000,
+            to_end=self.to_end,
         )
         self._connections: dict[int, Connection] = {}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -294,10 +295,11 @@ class Worker:
 
     async def _connect_and_send(self, flight: Flight) -> None:
         try:
-            self._connections[flight.node] = await self._cluster.connection(flight.node, self._purposes[0])
+            connection = self._connections[flight.node] = await self._cluster.connection(flight.node, self._purposes[0])
         except LogeionError as error:
             self._on_request_failed(flight, error)
         else:
+            self.machine.on_connected(flight.node, postpones_jobs=connection.postpones_jobs)
             self._send_request(flight)
 
     def _on_connect_done(self, flight: Flight, connecting: asyncio.Task[None]) -> None:

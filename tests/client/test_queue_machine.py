@@ -425,3 +425,57 @@ def test_a_job_that_has_lost_its_lock_keeps_its_place_until_its_timeout() -> Non
 def test_a_job_that_blocks_the_loop_hangs_only_after_its_timeout() -> None:
     machine, [lock] = running(1)
     assert (machine.find_hanging_job(3599), machine.find_hanging_job(3600)) == ((None, False), (lock, True))
+
+
+def holding(delay_s: float) -> tuple[WorkerMachine, Lock]:
+    """A worker that has postponed job 0 at the time 0, at a broker that cannot delay jobs."""
+    machine = worker(1, A)
+    answer(machine, only(machine, 0), 0, [0])
+    lock = machine.take_job(0)
+    machine.postpone_job(lock, delay_s, 0)
+    return machine, lock
+
+
+def test_a_held_job_keeps_its_lock_leaves_room_for_others_and_comes_back_on_time() -> None:
+    machine, first = holding(12)
+    assert first.settled and "cannot delay jobs" in machine.drain_events().warnings[0]
+    fetch = only(machine, 0)
+    assert acks(fetch) == [] and fetch.request.max_records == 1
+    answer(machine, fetch, 1)
+    renewal = only(machine, 11)
+    assert acks(renewal) == [(0, 0, ACK_RENEW)] and machine.take_job(11) is None
+    answer(machine, renewal, 11)
+    fetch = only(machine, 11.75)
+    assert fetch.request.max_wait_ms == 250
+    answer(machine, fetch, 12, [1])
+    machine.end_job(healthy := machine.take_job(12), ACK_ACCEPT, 12)
+    again = machine.take_job(12)
+    assert (healthy.first, again.first, again.delivery_count, again.settled) == (1, 0, 1, False)
+
+
+def test_a_held_job_is_released_at_a_stop_and_when_the_program_has_left_its_loop() -> None:
+    stopped, _ = holding(3600)
+    stopped.stop_fetching()
+    assert acks(flight := only(stopped, 1)) == [(0, 0, ACK_RELEASE)] and unstarted(flight) == [True]
+    left, _ = holding(3600)
+    left.askers = 0
+    for now in range(10, int(LEFT_S), 10):
+        answer(left, only(left, now), now)
+    assert acks(only(left, LEFT_S)) == [(0, 0, ACK_RELEASE)]
+
+
+def test_a_held_job_ends_with_its_session() -> None:
+    machine, _ = holding(1)
+    machine.on_request_failed(only(machine, 0), ConnectionLostError("gone"), 0)
+    answer(machine, only(machine, 5), 5)
+    assert machine.take_job(5) is None and not machine.held.count_by_partition()
+
+
+def test_each_postponed_job_travels_with_its_own_delay_of_at_most_twelve_hours() -> None:
+    machine = worker(3, A)
+    machine.on_connected(0, postpones_jobs=True)
+    answer(machine, only(machine, 0), 0, [0, 1, 2])
+    for delay_s in (0, 2.5, 1e308):
+        machine.postpone_job(machine.take_job(0), delay_s, 0)
+    batches = only(machine, 0).request.topics[0].partitions[0].acknowledgement_batches
+    assert [row.postponed_ms for row in batches] == [1, 2_500, 12 * 3_600_000]

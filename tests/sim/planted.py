@@ -343,6 +343,10 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     jobs.test_a_retry_delay_outlives_its_queue: [
         Plant(queues.delay_not_stored, "Q7: .* before its delay", QUEUES),
     ],
+    jobs.test_a_postponed_job_keeps_its_delay_and_its_attempt_beyond_its_queue: [
+        Plant(queues.postponing_not_stored, "Q7: .* before its delay", QUEUES),
+        Plant(queues.postponing_uses_an_attempt, "Q7: .* has count", QUEUES),
+    ],
     jobs.test_a_new_store_finds_all_progress_in_a_state_log_that_was_cut: [
         Plant(queues.cut_without_snapshots, "Q5: from offset", QUEUES),
     ],

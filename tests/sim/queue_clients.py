@@ -14,7 +14,7 @@ from logeion.wire import apis, errors
 from logeion.wire.apis import ACK_ACCEPT, ACK_GAP, ACK_REJECT, ACK_RELEASE, ACK_RENEW
 from logeion.wire.codec import decode_response
 from logeion.wire.records import Record, build_batch, read_records
-from tests.sim.queue_judge import Acknowledgement, Lock
+from tests.sim.queue_judge import LATER, LATER_MS, Acknowledgement, Lock
 from tests.sim.transaction_clients import PRODUCE, Caller, Producer, _produce_code
 from tests.sim.world.engine import Violated
 from tests.sim.world.world import TOPIC
@@ -141,11 +141,11 @@ class Worker(Caller):
         self._give_up()
 
     def _take(self, lock: Lock, record: Record | None) -> None:
-        kind = self.chance.choices((ACK_ACCEPT, ACK_RELEASE, ACK_REJECT), (7, 2, 1))[0]
+        kind = self.chance.choices((ACK_ACCEPT, ACK_RELEASE, LATER, ACK_REJECT), (7, 2, 2, 1))[0]
         if record is None:
             kind = ACK_GAP
-        elif (lock.job.offset + self.world.seed) % POISON_EVERY == 0 or (
-            self.world.plan.outage and self.world.is_faulty
+        elif kind != LATER and (
+            (lock.job.offset + self.world.seed) % POISON_EVERY == 0 or (self.world.plan.outage and self.world.is_faulty)
         ):
             kind = ACK_RELEASE
         # A job is often long again, so that the late answer of its earlier worker meets this lock.
@@ -229,16 +229,17 @@ class Worker(Caller):
         return results
 
     def _batches(self, partition: int, kinds: dict[Lock, int]) -> list[apis.AcknowledgementBatch]:
-        """Neighbours share a range, with one type for all or one for each."""
+        """Neighbours share a range, with one type for all or one for each. Postponed ones share it with no others."""
         by_offset = sorted(
             (lock.job.offset, kind) for lock, kind in kinds.items() if lock.job.truth.key[1] == partition
         )
         batches = []
-        for _, run in groupby(enumerate(by_offset), lambda item: item[1][0] - item[0]):
+        for _, run in groupby(enumerate(by_offset), lambda item: (item[1][0] - item[0], item[1][1] == LATER)):
             offsets, types = zip(*(pair for _, pair in run), strict=True)
-            batches.append(
-                apis.AcknowledgementBatch(offsets[0], offsets[-1], [*types[: 1 if len({*types}) == 1 else None]])
-            )
+            batch = apis.AcknowledgementBatch(offsets[0], offsets[-1], [*types[: 1 if len({*types}) == 1 else None]])
+            if types[0] == LATER:
+                batch.acknowledge_types, batch.postponed_ms = [ACK_RELEASE], LATER_MS
+            batches.append(batch)
         return batches
 
     def _answered(self, sent: list[Acknowledgement], code: int) -> None:

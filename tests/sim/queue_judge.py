@@ -1,4 +1,4 @@
-"""What must hold of queues (Q1 to Q9).
+"""What must hold of queues (Q1 to Q10).
 
 The judge knows committed bytes, what workers asked and were told, and which records a Queue has sent to a gateway. It
 reads ``__share_group_state`` and the dead letters by itself, and never looks into a machine.
@@ -13,6 +13,7 @@ Q6  A worker gets the committed bytes of each record that it has acquired. With 
 Q7  Delivery counts are true and within the limit, and a released record waits for its retry delay.
 Q8  A Queue confirms no acknowledgement of a lock that another Queue has given.
 Q9  A record dies before its last attempt only if another one succeeds while the partition is near its limit.
+Q10 A postponed record waits for its delay, has used no attempt, and does not die meanwhile. Q7 judges the first two.
 
 A lock is live until its time or its leader epoch is over, its worker ends it or loses the connection, or a fault kills
 its own Queue. The simulator also cuts lanes between two living processes of a host, which no kernel does. A Queue takes
@@ -47,6 +48,8 @@ LETTERS = "dlq.t"
 AVAILABLE, FINISHED, ARCHIVING = 0, 2, 3
 # The clocks of hosts run at slightly different rates, and a Queue counts whole milliseconds.
 CLOCKS_S = 0.005
+# The kind of a release that postpones its record, and the delay. That is longer than any first retry's.
+LATER, LATER_MS = -2, 150
 _ORIGIN = "__dlq.errors."
 
 
@@ -115,6 +118,9 @@ class Job:
     # After a confirmed release: the attempts that count, and the end of the retry delay.
     released: int = 0
     due_at: float = 0.0
+    # The last hand-out, and the last one whose worker has postponed the job.
+    last_hand_out: HandOut | None = None
+    postponed_in: HandOut | None = None
     # The Queues that may give this job up early: since they last handed it out, another job has succeeded at the limit.
     crowded_in: set[QueueProcess] = field(default_factory=set)
     is_dead: bool = False
@@ -195,6 +201,8 @@ class QueueJudge:
             raise Violated(f"Q5: the state log takes {job} back from state {was} to {state}")
         is_due = job.sent[ACK_REJECT] > 0 or job.attempts >= self.settings.delivery_limit
         if state == ARCHIVING:
+            if job.postponed_in is not None and job.postponed_in is job.last_hand_out:
+                raise Violated(f"Q10: {job} is given up while it is postponed")
             if not is_due and not job.crowded_in:
                 raise Violated(f"Q9: {job} is given up after {job.attempts} attempts, and nobody has rejected it")
             job.is_dead = True
@@ -292,7 +300,7 @@ class QueueJudge:
         self.joined(spec.group, truth)
         for first, last, count in ranges:
             for job in (self.job(spec.group, truth, offset) for offset in range(first, last + 1)):
-                job.attempts += 1
+                job.attempts, job.last_hand_out = job.attempts + 1, hand_out
                 job.crowded_in.discard(hand_out.queue)
                 job.hand_outs[member, hand_out.lane.other] = hand_out
                 job.givers.setdefault(member, set()).add(hand_out.queue)
@@ -407,6 +415,11 @@ class QueueJudge:
             if was_held:
                 self.count("renewed")
                 lock.until = sent.sent_at + self.settings.lock_ms / 1000 - CLOCKS_S
+        elif sent.kind == LATER:
+            if was_held:
+                self.count("postponed" if lock.count < self.settings.delivery_limit else "last attempt postponed")
+                job.attempts, job.postponed_in = job.attempts - 1, lock.hand_out
+                job.due_at = sent.sent_at + LATER_MS / 1000 - CLOCKS_S
         elif sent.kind == ACK_RELEASE:
             if was_held and lock.count < self.settings.delivery_limit:
                 self.count("released with a delay" if self._shortest_delay_s(lock.count) else "released")

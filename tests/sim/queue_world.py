@@ -1,7 +1,7 @@
 """Queues on a simulated cluster: short worlds of one to three nodes, with faults at the steps of queues.
 
-Workers accept, release, reject, renew and die, while compaction, retention or deletions remove records, transactions
-commit and abort, and leaders move. ``queue_judge`` says what must hold; the judges of other worlds look on.
+Workers accept, release, postpone, reject, renew and die, while compaction, retention or deletions remove records,
+transactions commit and abort, and leaders move. ``queue_judge`` says what must hold; other worlds' judges look on.
 
     python -m tests.sim.queue_world --seeds 1000 --start 0 [--jobs 2] [--trace]
 """

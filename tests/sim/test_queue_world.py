@@ -13,7 +13,7 @@ REACHED = {
     *("API 78 v1", "API 78 v2", "API 79 v1", "API 79 v2", "session closed", "answer lost", "worker dies"),
     *("renewed", "released", "released with a delay", "overtaken", "acknowledgement refused"),
     *("delivered again", "delivered in another epoch", "returned unsent", "state log trimmed"),
-    "delivered after a Queue has crashed alone",
+    *("delivered after a Queue has crashed alone", "postponed", "last attempt postponed"),
     *("letter: rejected", "letter: exceeded", "letter: early", "dead without a topic for letters"),
     "letter in a topic that the broker has created",
     *("skipped: aborted", "skipped: marker", "skipped: compacted", "skipped: deleted", "retention"),

@@ -19,7 +19,7 @@ from logeion.actors.rules.queues_topic import QUEUES_TOPIC
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE, ACK_RENEW, RECORD_LIMIT
 from tests.sim.faults.queues import QueueFaults
 from tests.sim.queue_clients import NO_LOCK, Feeder, SessionLost, Worker
-from tests.sim.queue_judge import LETTERS, Lock
+from tests.sim.queue_judge import LATER, LETTERS, Lock
 from tests.sim.queue_world import Plan, QueueWorld
 from tests.sim.stage import FAR
 from tests.sim.test_scenarios_transactions import Client, TransactionStage
@@ -271,6 +271,15 @@ def test_a_retry_delay_outlives_its_queue() -> None:
     assert stage.end(worker, stage.take(worker), ACK_RELEASE) == [0]
     stage.actor("queue").kill()
     assert stage.take(worker).count == 2
+    stage.finish()
+
+
+def test_a_postponed_job_keeps_its_delay_and_its_attempt_beyond_its_queue() -> None:
+    stage = QueueStage(jobs=1)
+    worker = stage.worker()
+    assert stage.end(worker, stage.take(worker), LATER) == [0]
+    stage.actor("queue").kill()
+    assert stage.take(worker).count == 1
     stage.finish()
 
 

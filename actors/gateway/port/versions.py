@@ -132,4 +132,5 @@ def gateway_versions_response(
     response = build_versions_response(request, header.api_version, clients.handlers, features)
     if request.client_software_name == OURS:
         response.has_safe_queues = all_nodes_support_level(cluster.image, QUEUE_DEFAULTS, 1)
+        response.postpones_jobs = True
     return response

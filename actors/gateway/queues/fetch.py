@@ -451,12 +451,14 @@ def _parse_acknowledgements(request: Request) -> dict[Key, Ranges]:
     reasons = 0
     for topic in request.topics:
         for partition in topic.partitions:
-            ranges = found.setdefault((topic.topic_id, partition.partition_index), Ranges([], {}, set()))
+            ranges = found.setdefault((topic.topic_id, partition.partition_index), Ranges([], {}, set(), {}))
             for batch in partition.acknowledgement_batches:
                 types = array("b", batch.acknowledge_types).tobytes()
                 ranges.typed.append((batch.first_offset, batch.last_offset, types))
                 if batch.unstarted:
                     ranges.unstarted.add(batch.first_offset)
+                if batch.postponed_ms > 0:
+                    ranges.postponed_ms[batch.first_offset] = batch.postponed_ms
                 if (batch.exception or batch.reason) and reasons < REQUEST_REASONS_MAX:
                     ranges.reasons[batch.first_offset] = make_bounded_reason(batch.exception, batch.reason)
                     reasons += 1

@@ -48,6 +48,7 @@ class Ranges(NamedTuple):
     typed: list[tuple[int, int, bytes]]
     reasons: dict[int, Reason]
     unstarted: set[int]
+    postponed_ms: dict[int, int]
 
 
 class Waiter(Protocol):
@@ -163,6 +164,7 @@ class QueueLink:
             configs=self._configs,
             reasons=ranges.reasons,
             unstarted=ranges.unstarted,
+            postponed_ms=ranges.postponed_ms,
         )
         if self.lane is not None:
             self.lane.call(message, on_reply=on_response, timeout_s=ANSWER_S)

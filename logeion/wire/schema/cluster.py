@@ -67,6 +67,8 @@ class ApiVersionsResponse(Struct):
     has_safe_queues: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
     # Logeion's own, for its own client: a retention that nobody has chosen is a minimum on this broker.
     keeps_old_records: Annotated[Bool, Since(3), Tagged(OWN_TAG + 1)] = False
+    # Logeion's own, for its own client: this broker reads ``AcknowledgementBatch.postponed_ms``.
+    postpones_jobs: Annotated[Bool, Since(3), Tagged(OWN_TAG + 2)] = False
 
 
 class MetadataRequestTopic(Struct):

@@ -29,13 +29,16 @@ ACK_GAP, ACK_ACCEPT, ACK_RELEASE, ACK_REJECT, ACK_RENEW = range(5)
 BATCH_OPTIMIZED, RECORD_LIMIT = range(2)
 # The values of ``share_session_epoch`` that open and close a session.
 OPEN_SHARE_SESSION, CLOSE_SHARE_SESSION = 0, -1
+# A longer ``AcknowledgementBatch.postponed_ms`` counts as this.
+POSTPONED_MAX_MS = 12 * 3600 * 1000
 
 
 class AcknowledgementBatch(Struct):
     """A range of offsets (both ends included), with one type for all of them or one type for each.
 
     Only Logeion reads ``exception`` and ``reason``, which say why the records are released or rejected. It also reads
-    ``unstarted``: the program never got these released records, so their delivery is no attempt.
+    ``unstarted``: the program never got these released records, so their delivery is no attempt. Nor is it with a
+    positive ``postponed_ms``, for which the released records then wait.
     """
 
     first_offset: Int64 = 0
@@ -44,6 +47,7 @@ class AcknowledgementBatch(Struct):
     exception: Annotated[String, Tagged(OWN_TAG)] = ""
     reason: Annotated[String, Tagged(OWN_TAG + 1)] = ""
     unstarted: Annotated[Bool, Tagged(OWN_TAG + 2)] = False
+    postponed_ms: Annotated[Int32, Tagged(OWN_TAG + 3)] = 0
 
 
 class SharePartition(Struct):

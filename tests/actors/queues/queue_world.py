@@ -82,6 +82,10 @@ class World:
         typed = [(first, last, bytes(types)) for first, last, *types in ranges]
         self.machine.apply_acknowledgements(m.Acknowledge(member=member, ranges=typed, renews=renews), self.now)
 
+    def postpone(self, first: int, last: int, ms: int, member: str = "a") -> None:
+        message = m.Acknowledge(member=member, ranges=[(first, last, bytes([RELEASE]))], postponed_ms={first: ms})
+        self.machine.apply_acknowledgements(message, self.now)
+
     def wait(self, ms: int) -> None:
         self.now += ms
         self.machine.on_timer(self.now)

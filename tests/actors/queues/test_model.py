@@ -60,10 +60,12 @@ class Model:
         world.machine.advance_log_start(self.log_start)
         promised, before = (
             world.machine.has_acquirable_records(world.end),
-            (world.machine.end, world.machine.ready.size),
+            (world.machine.end, world.machine.ready.size, world.machine.resumed.size),
         )
         ranges = world.fetch(member, most, exact=(exact := self.chance.random() < 0.5))
-        assert promised == (before != (world.machine.end, world.machine.ready.size)), "a fetch sleeps or spins"
+        after = world.machine.end, world.machine.ready.size, world.machine.resumed.size
+        assert promised == (before != after), "a fetch sleeps or spins"
+        assert ranges == sorted(ranges)
         assert not exact or sum(last - first + 1 for first, last, _ in ranges) <= most
         for first, last, count in ranges:
             for offset in range(first, last + 1):
@@ -94,6 +96,13 @@ class Model:
                 self.fail(job, for_good=kind == REJECT)
             else:
                 job.state = "finished"
+
+    def postpone(self) -> None:
+        if locked := self.offsets("locked"):
+            self.seen["postponed"] += 1
+            job, ms = self.jobs[offset := self.chance.choice(locked)], self.chance.choice((1, 300, 5_000))
+            self.world.postpone(offset, offset, ms, job.member)
+            self.jobs[offset] = Job(count=job.count - 1, until=self.world.now + ms)
 
     def fail(self, job: Job, *, for_good: bool = False) -> None:
         offset = next(at for at, other in enumerate(self.jobs) if other is job)
@@ -142,8 +151,8 @@ class Model:
     def check(self) -> None:
         machine = self.world.machine
         found: dict[int, tuple[str, int]] = {}
-        sets = (machine.ready, machine.delayed, machine.locked, machine.archiving)
-        for state, runs in zip(("available", "available", "locked", "archiving"), sets, strict=True):
+        sets = (machine.ready, machine.delayed, machine.postponed, machine.resumed, machine.locked, machine.archiving)
+        for state, runs in zip((*["available"] * 4, "locked", "archiving"), sets, strict=True):
             offsets = [(offset, run.count) for run in runs.all for offset in range(run.first, run.last + 1)]
             assert offsets == sorted(offsets) and len(offsets) == runs.size
             for offset, count in offsets:
@@ -178,6 +187,7 @@ def test_the_machine_and_its_stored_progress_agree_with_a_model_of_each_record()
         Model.append: 5,
         Model.fetch: 10,
         Model.acknowledge: 12,
+        Model.postpone: 4,
         Model.wait: 4,
         Model.close_session: 2,
         Model.write_letters: 2,
@@ -192,4 +202,4 @@ def test_the_machine_and_its_stored_progress_agree_with_a_model_of_each_record()
             step(model)
             model.check()
         model.drain()
-    assert min(seen[event] for event in ("refused", "rejected", "exhausted", "forgotten")) > 50, seen
+    assert min(seen[event] for event in ("refused", "rejected", "exhausted", "forgotten", "postponed")) > 50, seen

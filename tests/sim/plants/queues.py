@@ -92,6 +92,22 @@ def delay_not_stored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Run, "to_stored", lambda self: replace(honest(self), due_ms=0))
 
 
+def postponing_not_stored(patch: pytest.MonkeyPatch) -> None:
+    """The next Queue takes a postponed record for a retry, and cuts its delay."""
+    honest = Run.to_stored
+    patch.setattr(Run, "to_stored", lambda self: replace(honest(self), rejected=self.rejected > self.is_postponed))
+
+
+def postponing_uses_an_attempt(patch: pytest.MonkeyPatch) -> None:
+    """A postponed record keeps its delivery count."""
+    honest = QueueMachine._postpone
+
+    def postpone(self: QueueMachine, runs: list[Run], *times: int) -> None:
+        honest(self, [replace(run, count=run.count + 1) for run in runs], *times)
+
+    patch.setattr(QueueMachine, "_postpone", postpone)
+
+
 def aborted_delivered(patch: pytest.MonkeyPatch) -> None:
     """With read_committed the index of aborted transactions is not read."""
     patch.setattr(Batches, "_aborted_transactions", lambda self, piece: [])
