@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import atexit
 import logging
 import math
 import threading
 import traceback
+import weakref
 
 from .. import clock
 from ..address_secrets import remove_address_secrets
 from ..topics import DecodeError
 
-# At most this many entries are logged in a period. A count of the other failures follows it.
-ENTRIES_MAX, PERIOD_S = 10, 60.0
-# A kind of error gets its next traceback after this long.
-TRACEBACK_EVERY_S = 3600.0
+# At most this many entries are logged in a period, or the larger number while errors are of new kinds. A count of the
+# other failures follows the period.
+ENTRIES_MAX, NEW_ENTRIES_MAX, PERIOD_S = 10, 100, 60.0
+# A kind of error gets its next traceback after this long, or once this many newer kinds have displaced it.
+TRACEBACK_EVERY_S, KINDS_MAX = 3600.0, 2_000
+# Python's tracebacks show this many members of an ExceptionGroup.
+GROUP_WIDTH = 15
 TEXT_MAX = 200
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -25,16 +30,37 @@ def describe_error(error: BaseException) -> str:
     return repr(remove_address_secrets(text)[:TEXT_MAX])[1:-1]
 
 
+def _find_kinds(error: BaseException) -> tuple[set[int], list[BaseException]]:
+    """The kinds of the errors that this one's traceback shows, and the members of groups that it leaves out.
+
+    A kind is a hash of a class's name and of all its frames: different bugs may end in the same line of a library.
+    """
+    kinds, left_out, seen, todo = set(), list[BaseException](), set(), [error]
+    while todo:
+        if id(part := todo.pop()) in seen:
+            continue
+        seen.add(id(part))
+        lines = frozenset((frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(part.__traceback__))
+        kinds.add(hash((type(part).__module__, type(part).__qualname__, lines)))
+        if (cause := part.__cause__ if part.__suppress_context__ else part.__context__) is not None:
+            todo.append(cause)
+        if isinstance(part, BaseExceptionGroup):
+            todo += part.exceptions[:GROUP_WIDTH]
+            left_out += part.exceptions[GROUP_WIDTH:]
+    return kinds, left_out
+
+
 class FailureLog:
     """``what`` names the failures in the count, such as "calls of the handler have failed"."""
 
     def __init__(self, level: int, what: str) -> None:
         self._level, self._what = level, what
-        self._traced: dict[object, float] = {}  # by kind of error
+        self._traced: dict[int, float] = {}  # by kind of error, the oldest first
         self._period_began = -math.inf
         self._logged = self._left_out = 0
         self._last = ""
         self._lock = threading.Lock()  # a blocking queue adds in the program's thread
+        _logs.add(self)
 
     def add(self, text: str, error: BaseException, *, is_repeat: bool = False) -> None:
         """Logs the text with the error, or counts it. A repeat is only counted, unless its error is of a new kind."""
@@ -44,17 +70,32 @@ class FailureLog:
     def _add(self, text: str, error: BaseException, is_repeat: bool) -> None:
         now = clock.now()
         self._flush(now)
-        # All frames count: different bugs may end in the same line of a library.
-        kind = type(error), frozenset((frame.f_code, line) for frame, line in traceback.walk_tb(error.__traceback__))
-        is_new = now - self._traced.get(kind, -math.inf) >= TRACEBACK_EVERY_S
-        if self._logged >= ENTRIES_MAX * (1 + is_new) or (is_repeat and not is_new):
+        kinds, members = _find_kinds(error)
+        if self._admit_new_kinds(kinds, now):
+            self._log_entry(text, error, is_new=True)
+        elif self._logged < ENTRIES_MAX and not is_repeat:
+            self._log_entry(text, error, is_new=False)
+        else:
             self._left_out += 1
             self._last = f"{text}: {describe_error(error)}"
-            return
-        self._logged += 1
-        if is_new:
-            self._traced = {other: at for other, at in self._traced.items() if now - at < TRACEBACK_EVERY_S}
+        for member in members:
+            if self._admit_new_kinds(_find_kinds(member)[0], now):
+                self._log_entry(f"{text}, also by", member, is_new=True)
+
+    def _admit_new_kinds(self, kinds: set[int], now: float) -> bool:
+        """Whether one of these kinds is new, and the period has room for its traceback. Then they count as traced."""
+        new = [kind for kind in kinds if now - self._traced.get(kind, -math.inf) >= TRACEBACK_EVERY_S]
+        if not new or self._logged >= NEW_ENTRIES_MAX:
+            return False
+        for kind in kinds:
+            self._traced.pop(kind, None)
             self._traced[kind] = now
+        while len(self._traced) > KINDS_MAX:
+            del self._traced[next(iter(self._traced))]
+        return True
+
+    def _log_entry(self, text: str, error: BaseException, *, is_new: bool) -> None:
+        self._logged += 1
         # A DecodeError is the fault of a record, which its text names. Its traceback would show the codec's frames.
         is_traced = is_new and not isinstance(error, DecodeError)
         log.log(self._level, "%s: %s", text, describe_error(error), exc_info=error if is_traced else None)
@@ -73,3 +114,13 @@ class FailureLog:
         if self._left_out:
             log.log(self._level, "%d more %s. The last: %s", self._left_out, self._what, self._last)
         self._period_began, self._logged, self._left_out = min(now, clock.now()), 0, 0
+
+
+_logs: weakref.WeakSet[FailureLog] = weakref.WeakSet()
+
+
+@atexit.register
+def _flush_at_exit() -> None:
+    """A ``run`` in a daemon thread never returns. That thread may hold a lock for ever, so this waits for none."""
+    for failures in list(_logs):
+        failures.flush(clock.now() + 2 * PERIOD_S)

@@ -9,8 +9,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 
+from .. import clock
 from ..errors import ClosedError
-from ..handlers.failure_log import FailureLog
+from ..handlers.failure_log import PERIOD_S, FailureLog
 from ..work import Hold, LoopWork, Send, Sender, Work
 from .failed_jobs import FailedJobs
 from .locks import Lock
@@ -41,12 +42,13 @@ class Step(Work):
 class QueueSends(LoopWork):
     """Any thread may call these methods."""
 
-    __slots__ = ("_failed_jobs", "_first_steps", "_group", "_log", "_step", "_steps", "awaited")
+    __slots__ = ("_count_timer", "_failed_jobs", "_first_steps", "_group", "_log", "_step", "_steps", "awaited")
 
     def __init__(self, group: str, failed_jobs: FailedJobs) -> None:
         super().__init__()
         self._group, self._failed_jobs = group, failed_jobs
         self._log = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed by their sends")
+        self._count_timer: clock.Timer | None = None
         self._step, self._steps = Step(self), 0
         self._first_steps: dict[Lock, Step] = {}
         self.awaited: dict[Lock, Callable[[BaseException], None]] = {}  # how to fail each job that waits for its sends
@@ -97,15 +99,22 @@ class QueueSends(LoopWork):
         self._log.add(
             f"queue {self._group!r}: {lock} is released, because a record that it has sent is not stored", error
         )
+        self._count_timer = self._count_timer or clock.call_later(PERIOD_S, self._log_count)
         if isinstance(error, Exception):
             self._failed_jobs.add((*lock.source.tp, lock.first), error)
+
+    def _log_count(self) -> None:
+        if self._count_timer is not None:
+            self._count_timer.cancel()
+            self._count_timer = None
+        self._log.flush()
 
     def close(self) -> None:
         """Releases the jobs that still wait. Call it on the queue's loop."""
         super().close()
         for fail in list(self.awaited.values()):
             fail(ClosedError("the queue was closed before the job's sends were acknowledged"))
-        self._log.flush()
+        self._log_count()
 
 
 def when_all_sent(works: Sequence[Work], callback: Callable[[], object]) -> None:
