@@ -78,7 +78,8 @@ class Admin:
 
         ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
         of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
-        A group or a queue whose ``dlq.<name>`` is not made yet has none.
+        A group or a queue whose ``dlq.<name>`` is not made yet has none. If the default ``limit`` leaves letters out,
+        a warning is logged.
         """
         return self._run(self._core.dead_letters(name, limit=limit, source=source))
 

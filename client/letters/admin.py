@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+
 from logeion.wire import errors
 
 from ..admin import admin
@@ -9,6 +11,9 @@ from ..topics import TopicName, topic_name_of
 from .listing import DeadLetter, newest_dead_letters
 from .redrive import Redrive, Redriven
 from .sources import describe_letter_source, find_letters_topic
+
+LISTED = 100
+log: logging.Logger = logging.getLogger("logeion.client")
 
 
 class Admin(admin.Admin):
@@ -19,13 +24,17 @@ class Admin(admin.Admin):
 
         ``source`` is the letters' topic. The default is the topic in the setting ``errors.deadletterqueue.topic.name``
         of ``name``, or else ``dlq.<name>``. In a shared topic, the call looks past 10,000 dead letters of others.
-        A group or a queue whose ``dlq.<name>`` is not made yet has none.
+        A group or a queue whose ``dlq.<name>`` is not made yet has none. If the default ``limit`` leaves letters out,
+        a warning is logged.
         """
         if limit < 1:
             raise errors.ConfigError(f"limit={limit!r}: must be at least 1")
         topic = await find_letters_topic(self, name) if source is None else topic_name_of(source)
         letters = await describe_letter_source(self, name, topic, to_list=True)
-        return await newest_dead_letters(self._cluster, letters, limit)
+        found = await newest_dead_letters(self._cluster, letters, limit + (limit == LISTED))
+        if len(found) > limit:
+            log.warning("%r has more than %d dead letters; pass a larger limit to get the older ones", name, limit)
+        return found[:limit]
 
     async def redrive(
         self,

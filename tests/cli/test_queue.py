@@ -90,6 +90,8 @@ def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) ->
     wanted = {"name": "share.delivery.count.limit", "value": "3", "source": "group"}
     until(lambda: wanted in as_json(bootstrap, "queue", "config", name), PATIENCE_S)
     assert logeion(bootstrap, "queue", "config", name, "--unset", "share.nothing").returncode == 2
+    refused = logeion(bootstrap, "queue", "config", name, "--set", "share.delivery.count.limit=5000").stderr
+    assert "logeion queue config QUEUE" in refused and "topic config" not in refused
     assert as_json(bootstrap, "queue", "reset", name, "-t", name, "--to-offset", "1", "--yes")["done"]
     with client.queue(name, group=name, safe=False) as queue:
         assert next_job(queue).value == b"b"
@@ -273,6 +275,18 @@ def test_a_letter_has_the_last_reason_and_apache_kafka_drops_it(bootstrap: str, 
         assert "ValueError: card 2\n" in shown and "busy (attempt 1)\n" in shown and "rejected by client" in shown
     else:
         assert texts == [""] * 5
+
+
+def test_a_list_of_letters_warns_if_its_default_limit_cuts_it(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    name = jobs(client, [b"a"] * 101)
+    letters = keep_dead_letters(client, name, copies=True)
+    with client.queue(name, group=name, max_jobs=101) as queue:
+        for _ in range(101):
+            next_job(queue).reject()
+    records(client, letters, 101)
+    assert [len(client.admin.dead_letters(name, limit=limit)) for limit in (1, 200)] == [1, 101]
+    assert "more than" not in caplog.text
+    assert len(client.admin.dead_letters(name)) == 100 and "more than 100 dead letters" in caplog.text
 
 
 def test_the_newest_letters_are_found_behind_those_of_another_queue(client: Client) -> None:

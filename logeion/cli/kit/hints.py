@@ -38,11 +38,21 @@ HINTS: dict[str, str | tuple[str, str]] = {
     "UNKNOWN_TOPIC_OR_PARTITION": ("topic ls", "lists the topics and how many partitions each has"),
     "UNSUPPORTED_VERSION": "this broker does not support the command; `logeion up` runs a broker that does",
 }
+# The hints for INVALID_CONFIG in the families of commands whose settings are not those of a topic.
+SETTINGS_OF_FAMILIES: dict[str | None, tuple[str, str]] = {
+    "queue": ("queue config QUEUE", "shows the queue's settings"),
+    "group": ("group config GROUP", "shows the group's settings"),
+    "cluster": ("cluster config", "shows the cluster's settings"),
+}
 
 
 def hint_for_error(name: str, otherwise: str) -> str:
     """The hint for the error of this name, or else ``otherwise``, the error's own hint."""
     found = HINTS.get(name, otherwise)
+    context = click.get_current_context(silent=True)
+    family = context.parent.info_name if context and context.parent else None
+    if name == "INVALID_CONFIG" and family in SETTINGS_OF_FAMILIES:
+        found = SETTINGS_OF_FAMILIES[family]
     return found if isinstance(found, str) else f"`{format_cli_command(found[0])}` {found[1]}"
 
 
