@@ -184,6 +184,10 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     # The end of the readable records, and the oldest one that waits or is locked; -1 if that is not known.
     end: int = -1
     oldest: int = -1
+    # The part of ``waiting`` that no worker gets until postponed records are finished.
+    withheld: int = 0
+    # The part of ``waiting`` and ``locked`` that was postponed until a moment ago. ``oldest`` leaves it out.
+    resumed: int = 0
 
 
 class QueuesDescribed(Message, frozen=True, kw_only=True):
@@ -298,9 +302,10 @@ class CountLocks(Message, frozen=True, kw_only=True):
 
 
 class LocksCounted(Message, frozen=True, kw_only=True):
-    """Queue to QueueStore: the number of locked records."""
+    """Queue to QueueStore: the number of locked records, and whether new records wait for postponed ones."""
 
     locked: int
+    is_full: bool = False
 
 
 AnyQueueMessage = (

@@ -20,6 +20,8 @@ from .runs import Run, Runs
 KEYS_MAX = 50_000
 # The most unfinished records that a reset may bring. No Queue ever reaches this limit.
 RESET_RECORDS_MAX = 200_000
+# A postponed record is a backlog only once it has been due for this long. Until then, workers may just pass it around.
+RESUMED_MS = 60_000
 
 
 def truncate_progress(progress: m.QueueProgress, end: int) -> m.QueueProgress:
@@ -80,6 +82,8 @@ class Account:
         runs = list(self.open.iter_range(log_start, self.end))
         available = [run for run in runs if run.state == m.AVAILABLE]
         delayed = sum(run.size for run in available if run.due_ms > now_ms)
+        resumed = [run for run in available if run.is_postponed and 0 <= now_ms - run.due_ms < RESUMED_MS]
+        backlog = (run for run in available if run.due_ms <= now_ms - (RESUMED_MS if run.is_postponed else 0))
         end = max(self.end, log_start)
         waiting = max(0, sum(run.size for run in available) + max(0, log_end - end) - delayed - locked)
         # Without workers no Queue runs, so none has counted these yet. A locked record may still be finished.
@@ -100,7 +104,8 @@ class Account:
             dead=self.dead,
             deleted=self.deleted + max(0, passed - locked) if log and (locks is not None or not passed) else -1,
             end=max(end, log_end) if log else -1,
-            oldest=next((run.first for run in available if run.due_ms <= now_ms), end),
+            oldest=next((run.first for run in backlog), end),
+            resumed=sum(run.size for run in resumed),
         )
 
 

@@ -123,6 +123,11 @@ class QueueMachine:
             return "the fixed limit on a queue's unfinished records"
         return KEYS["locks_max"]
 
+    @property
+    def awaits_postponed_records(self) -> bool:
+        """Whether new records wait at a limit towards which postponed ones count."""
+        return bool(self.postponed.all) and not self.archiving.all and self._new_record_capacity() <= 0
+
     def _free_lock_count(self) -> float:
         return self.settings.locks_max - self.locked.size if self.settings.limits_by_lock_count else math.inf
 
@@ -171,7 +176,7 @@ class QueueMachine:
         return ranges, acquisition.spans
 
     def _acquire_resumed(self, acquisition: _Acquisition, batch_at: BatchAt) -> None:
-        """Take the runs that have been due for the longest time. By offset, the same ones would come again and again."""
+        """Take the runs that have been due longest. By offset, the same ones would come again and again."""
         if not self.resumed.all:
             return
         chosen, room = [], acquisition.records

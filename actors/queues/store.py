@@ -209,4 +209,6 @@ class StoreShell(StateLogShell):
             log = state.log_start, state.last_stable if committed else state.high_watermark
         locked = locks.locked if isinstance(locks, m.LocksCounted) else None
         entry = account.describe_queue(key, log, locked, self.system.unskewed_now_ms())
+        if isinstance(locks, m.LocksCounted) and locks.is_full:
+            entry = replace(entry, withheld=max(0, entry.end - account.end))
         return replace(entry, progress=account.progress) if message.with_progress else entry

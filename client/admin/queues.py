@@ -45,6 +45,8 @@ class Backlog(msgspec.Struct, frozen=True):
     """The dead records whose dead letters are not written yet."""
     deleted: int | None = None
     """The unfinished offsets that retention or a trim has deleted since the queue's last reset."""
+    withheld: int | None = None
+    """The waiting records that workers ask for in vain, because postponed jobs fill the partition's limit."""
 
 
 @contextlib.contextmanager

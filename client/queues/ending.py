@@ -126,8 +126,8 @@ class Ending:
             backlog = backlogs.get(tp, Backlog(None, None))
             # Apache Kafka does not count waiting jobs, and its stored start can stay before finished ones.
             # It also withholds the jobs that are far behind a held one.
-            none_waits = backlog.waiting == 0 or backlog.lag == held[tp] or (is_dry and tp in held)
-            open_from = stable.get(tp, 0)
+            is_left = backlog.lag == held[tp] or (is_dry and tp in held)
+            none_waits, open_from = backlog.waiting == (backlog.withheld or 0) or is_left, stable.get(tp, 0)
             drained = (none_waits and open_from >= end) or (backlog.start_offset or 0) >= end
             if end and not drained and tp not in self._passed:
                 if none_waits or (backlog.start_offset or 0) >= open_from:
@@ -137,6 +137,8 @@ class Ending:
                 return
         if delayed := held.total() + sum(backlog.delayed or 0 for tp, backlog in backlogs.items() if tp in ends):
             log.warning("queue %r: jobs that wait for a retry are left for the next run: %d", self._group, delayed)
+        if withheld := sum(backlog.withheld or 0 for tp, backlog in backlogs.items() if tp in ends):
+            log.warning("queue %r: jobs behind postponed ones are left for the next run: %d", self._group, withheld)
         self._worker.stop()
 
     async def _fetch_end_offsets(self, *, committed: bool = False) -> dict[TopicPartition, int]:

@@ -1,8 +1,8 @@
 """What a queue's worker decides: whom to ask for jobs, when to renew locks, and what an answer means. Pure.
 
 A worker fetches only while its program asks for a job, and from one broker at a time. So it never holds more than
-``max_jobs`` jobs. Giving a surplus job back would not do: Apache Kafka counts that as one of the job's attempts. For the
-same reason, a worker there holds its postponed jobs beyond that number.
+``max_jobs`` jobs. Giving a surplus job back would not do: Apache Kafka counts that as one of the job's attempts. For
+the same reason, a worker there holds its postponed jobs beyond that number.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def run_to_end(bootstrap: str, name: str, handle: Callable[[Job], None], *, max_
     """One job at a time with the blocking client, or several with asyncio."""
 
     async def handle_in_task(job: Job) -> None:
-        await asyncio.sleep(0.001)
+        await asyncio.sleep(0)
         handle(job)
 
     async def main() -> None:
@@ -99,7 +99,9 @@ def test_a_run_to_the_end_does_the_other_jobs_and_raises_for_the_postponed_ones(
 
     def handle(job: Job) -> None:
         if job.value == b"down":
-            time.sleep(0.005)  # so that one of these is always due
+            ends_at = time.monotonic() + 0.005  # a slow call, so that one of these jobs is always due
+            while time.monotonic() < ends_at:
+                time.sleep(0.001)
             raise logeion.RetryLaterError(f"job {job.offset}", after=after)
         done.append(job.offset)
 
@@ -116,6 +118,28 @@ def test_a_run_to_the_end_raises_a_failure_first(bootstrap: str, client: logeion
 
     with pytest.raises(ValueError, match="a bug"):
         run_to_end(bootstrap, jobs(client, [b"down", b"bad"]), handle, max_jobs=1)
+
+
+@pytest.mark.parametrize("overtakes", [False] if ON_KAFKA else [True, False])
+def test_a_run_to_the_end_does_not_wait_for_a_postponed_job_that_stalls_its_partition(
+    bootstrap: str, client: logeion.Client, overtakes: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    settings = {"share.partition.max.record.locks": "100"}
+    if not ON_KAFKA and not overtakes:
+        settings["share.retry.delay.ms"] = "0"
+    name, done = jobs(client, [b"down", *[b"up"] * 300], settings), []
+
+    def handle(job: Job) -> None:
+        if job.value == b"down":
+            raise logeion.RetryLaterError(after=3600)
+        done.append(job.offset)
+
+    with pytest.raises(logeion.RetryLaterError):
+        run_to_end(bootstrap, name, handle, max_jobs=1)
+    assert len(done) == (300 if overtakes else 99)
+    if not ON_KAFKA:
+        run_to_end(bootstrap, name, handle, max_jobs=1)
+        assert caplog.text.count("behind postponed ones are left for the next run: 201") == (0 if overtakes else 2)
 
 
 KILLED = """

@@ -72,7 +72,7 @@ async def _describe_partition(number: int, entry: m.QueueEntry | None, counts: b
     result = Described(partition_index=number, start_offset=entry.start, leader_epoch=entry.leader_epoch, lag=entry.lag)
     if counts:
         result.counts = apis.ShareRecordCounts(
-            entry.waiting, entry.locked, entry.delayed, entry.dead, entry.archiving, entry.deleted
+            entry.waiting, entry.locked, entry.delayed, entry.dead, entry.archiving, entry.deleted, entry.withheld
         )
     if (progress := entry.progress) is not None:
         ranges = [apis.ShareStoredRange(*astuple(stored)) async for stored in iter_yielding(progress.ranges)]

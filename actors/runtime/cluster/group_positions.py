@@ -41,9 +41,12 @@ def members_by_partition(assignees: Iterable[Assignee], image: MetadataImage) ->
 
 
 def queue_position(entry: QueueEntry, log: LogEnds | None) -> tuple[Bounds | None, int | None]:
-    """A queue's partition as a group's: the log, and an offset whose lag is the jobs that wait or are locked."""
+    """A queue's partition as a group's: the log, and an offset whose lag is the jobs that wait or are locked.
+
+    Postponed jobs that have just fallen due are left out: more workers would not finish them.
+    """
     if log is None or min(entry.end, entry.waiting, entry.deleted) < 0:
         return None, None
     trailing = min(log.trailing, entry.waiting) if log.end == entry.end else 0
-    done = entry.end - entry.waiting - entry.locked
+    done = entry.end - max(0, entry.waiting + entry.locked - entry.resumed)
     return replace(log.bounds, start=min(log.start, done), end=entry.end, trailing=trailing), done

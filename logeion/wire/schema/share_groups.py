@@ -105,6 +105,8 @@ class ShareRecordCounts(Struct):
     archiving: Int64 = 0
     # Offsets that were deleted undone. 0.3.0 lacks this field.
     deleted: Annotated[Int64, Tagged(0)] = -1
+    # Waiting records that no worker gets until postponed ones are finished. 0.6.0 lacks this field.
+    withheld: Annotated[Int64, Tagged(1)] = 0
 
 
 class ShareStoredRange(Struct):

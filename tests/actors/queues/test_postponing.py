@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from logeion.actors.messages import QueueEntry
 from logeion.actors.queues import machine
 from logeion.actors.queues.records import QueueKey
+from logeion.actors.runtime.cluster.group_positions import queue_position
+from logeion.progress.facts import Bounds
 from logeion.wire.schema.share_records import POSTPONED_MAX_MS
 
 from .queue_world import ACCEPT, RELEASE, TOPIC, World
@@ -88,7 +92,7 @@ def test_at_the_limit_new_jobs_wait_and_no_job_dies_for_postponed_ones(monkeypat
         else:
             world.ack((offset, offset, ACCEPT if offset % 4 == 1 else RELEASE))
     assert world.machine.dead == 0 and world.machine.delayed.size > 30
-    assert "fixed limit" in world.machine.blocking_limit(world.end)
+    assert "fixed limit" in world.machine.blocking_limit(world.end) and world.machine.awaits_postponed_records
 
 
 def test_a_postponed_job_counts_as_delayed_and_not_as_waiting_until_it_is_due() -> None:
@@ -99,3 +103,16 @@ def test_a_postponed_job_counts_as_delayed_and_not_as_waiting_until_it_is_due() 
     assert (entry.lag, entry.delayed, entry.waiting, entry.locked, entry.oldest) == (3, 3, 0, 0, 3)
     world.wait(HOUR_MS)
     assert describe(world).waiting == 3
+
+
+def test_a_due_job_is_a_backlog_for_the_findings_only_if_no_worker_ends_it_within_a_minute() -> None:
+    world = World(4, **DEFAULTS)
+    log = SimpleNamespace(start=0, end=4, trailing=0, bounds=Bounds(start=0, end=4))
+    take(world, 3)
+    world.postpone(0, 2, 1_000)
+    world.wait(1_000)
+    take(world)
+    assert (describe(world).oldest, queue_position(describe(world), log)[1]) == (3, 3)
+    world.machine.extend_locks(HOUR_MS)
+    world.wait(60_000)
+    assert (describe(world).oldest, queue_position(describe(world), log)[1]) == (0, 0)
