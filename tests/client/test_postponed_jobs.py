@@ -127,7 +127,12 @@ def test_a_run_to_the_end_does_not_wait_for_a_postponed_job_that_stalls_its_part
     settings = {"share.partition.max.record.locks": "100"}
     if not ON_KAFKA and not overtakes:
         settings["share.retry.delay.ms"] = "0"
-    name, done = jobs(client, [b"down", *[b"up"] * 300], settings), []
+    name, done = jobs(client, [b"down"], settings), []
+    with client.producer() as producer:
+        for offset in range(1, 301):
+            producer.send(name, b"up")
+            if offset % 50 == 49:
+                producer.flush()  # Kafka's limit takes effect at the end of a batch
 
     def handle(job: Job) -> None:
         if job.value == b"down":
