@@ -38,13 +38,15 @@ class Backlog(msgspec.Struct, frozen=True):
     locked: int | None = None
     """The records that workers hold."""
     delayed: int | None = None
-    """The records that wait for a retry."""
+    """The records that wait for a retry, or that a handler has postponed."""
     dead: int | None = None
     """The records that were rejected or out of attempts."""
     archiving: int | None = None
     """The dead records whose dead letters are not written yet."""
     deleted: int | None = None
     """The unfinished offsets that retention or a trim has deleted since the queue's last reset."""
+    withheld: int | None = None
+    """The waiting records that workers ask for in vain, because postponed jobs fill the partition's limit."""
 
 
 @contextlib.contextmanager
