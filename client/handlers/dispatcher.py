@@ -284,7 +284,7 @@ class Dispatcher:
             entry.record = self._handout.decode_again(entry.window.tp, entry.fetched)
 
     def _has_done_all_but_later(self) -> bool:
-        """Whether each partition is read to its end, or can go on only after a record that is put off."""
+        """Whether each partition is read to its end, or can go on only after a record that is postponed."""
         boxes, consumer = self._boxes, self._consumer
         if not boxes.is_idle or self._handout.needs_read or (self._retrier is not None and self._retrier.has_records):
             return False

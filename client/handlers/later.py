@@ -12,7 +12,7 @@ from .waits import Waits
 
 # A shorter delay would keep the handlers busy with asking.
 DELAY_MIN_S = 0.1
-# A record that is still put off after this long is logged, and again after each ``WARN_EVERY_S``.
+# A record that is still postponed after this long is logged, and again after each ``WARN_EVERY_S``.
 WARN_AFTER_S, WARN_EVERY_S = 10.0, 60.0
 
 
@@ -20,7 +20,7 @@ class Later:
     """With ``must_end`` such records do not begin again, and ``run`` ends with ``make_final_error``."""
 
     def __init__(self, waits: Waits, *, must_end: bool) -> None:
-        self.since: dict[Entry, float] = {}  # when each was first put off
+        self.since: dict[Entry, float] = {}  # when each was first postponed
         self.must_end: bool = must_end
         self._waits = waits
         self._first: tuple[Entry, RetryLaterError] | None = None
@@ -37,7 +37,7 @@ class Later:
         if waited_s >= WARN_AFTER_S and now - self._warned_at >= WARN_EVERY_S:
             self._warned_at = now
             log.warning(
-                "the handler has put off %s for %.0f s. Records that are put off: %d. The last reason: %s",
+                "the handler has postponed %s for %.0f s. Records that are postponed: %d. The last reason: %s",
                 *(entry, waited_s, len(self.since), describe_error(error)),
             )
 

@@ -29,11 +29,11 @@ def test_the_delay_is_a_number_of_seconds_or_a_timedelta():
 @pytest.mark.parametrize("settings", [{}, {"safe": False}, {"group_id": None}])
 @on_a_fake_clock
 async def test_the_record_comes_again_after_its_delay_as_it_was_written_and_only_its_key_waits(settings, letters):
-    def put_off(record):
+    def postpone(record):
         assert record.value.pop() == 2
         return record.offset == 0 and len(service.calls[0]) < 9 and RetryLaterError("429", after=30)
 
-    broker, service, failed = Broker(), Service(put_off), telemetry.FAILED.read_samples()
+    broker, service, failed = Broker(), Service(postpone), telemetry.FAILED.read_samples()
     broker.add("aab", value=b"[1, 2]")
     async with running(broker.consume(Topic("a", value=list), **settings), service, 1):
         for number in range(25):
@@ -45,7 +45,7 @@ async def test_the_record_comes_again_after_its_delay_as_it_was_written_and_only
 
 
 @on_a_fake_clock
-async def test_records_that_are_put_off_neither_hide_a_bad_record_nor_condemn_a_good_one(letters, caplog):
+async def test_records_that_are_postponed_neither_hide_a_bad_record_nor_condemn_a_good_one(letters, caplog):
     def fail(record):
         return RetryLaterError("provider down", after=1) if record.offset % 2 else record.offset == 200
 
@@ -57,7 +57,9 @@ async def test_records_that_are_put_off_neither_hide_a_bad_record_nor_condemn_a_
         broker.add(["good, in an outage"])
         await pass_time(30)
     assert list(letters.stored) == [200]
-    assert caplog.text.count("Records that are put off: 200. The last reason:") == 1 and "provider down" in caplog.text
+    assert (
+        caplog.text.count("Records that are postponed: 200. The last reason:") == 1 and "provider down" in caplog.text
+    )
 
 
 @pytest.mark.parametrize("among", [60, 10**9])
@@ -75,7 +77,7 @@ async def test_an_outage_in_which_only_some_calls_say_later_is_still_an_outage(a
 
 
 @on_a_fake_clock
-async def test_a_bad_record_keeps_its_attempts_while_it_is_put_off(letters):
+async def test_a_bad_record_keeps_its_attempts_while_it_is_postpone(letters):
     broker = Broker()
     service = Service(lambda record: record.offset == 0 and (len(service.calls[0]) % 2 or RetryLaterError(after=0)))
     broker.add(keys(500))

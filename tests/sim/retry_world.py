@@ -47,7 +47,7 @@ GOOD_LETTERS_MAX, RETRIES_PER_S, RETRIES_AT_FIRST = 12, 11, 100
 SET_ASIDE_S, RECOVERY_S, SPARED_S, STOP_S = 15.0, 10.0, 5.0, 8.0
 EXPECTED = (
     "has failed, and|have failed|dead letter|end of an outage|waits for a retry any more|holds up its partition"
-    "|has put off"
+    "|has postponed"
 )
 TRUNCATED = "reading continues at"
 KILLED = "lost its partitions|will be read again|was closed, and|hands out no records|could not leave"

@@ -20,7 +20,7 @@ from tests.sim.outputs import has_sends
 from tests.sim.world.engine import Violated
 
 ADD, FINISH = Mailboxes.add, Mailboxes.finish
-ON_FAILURE, PUT_OFF, CHECK = Retries.on_failure, Later.add, finished_list._compute_check
+ON_FAILURE, POSTPONE, CHECK = Retries.on_failure, Later.add, finished_list._compute_check
 
 
 def test_no_seed_skips_a_record_or_overlaps_the_handlers_of_a_key():
@@ -95,9 +95,9 @@ def test_with_safe_each_bad_record_and_no_good_one_becomes_a_letter():
         retry_world.run_seed(seed)
 
 
-def put_off_as_if_finished(later, entry, error):
+def postpone_as_if_finished(later, entry, error):
     entry.window.progress.mark_finished(entry.offset + 1)
-    PUT_OFF(later, entry, error)
+    POSTPONE(later, entry, error)
 
 
 def check_without_offset(subject, body):
@@ -115,7 +115,7 @@ def count_each_failure(rule, entry, *times, **options):
 
 
 PLANTED_WITH_SAFE = {
-    "a commit passes a record that is put off": (Later, "add", put_off_as_if_finished, "unfinished records"),
+    "a commit passes a record that is postponed": (Later, "add", postpone_as_if_finished, "unfinished records"),
     "attempts count in an outage": (Retries, "on_failure", count_each_failure, "good record"),
     "no share of records is an outage": (Retries, "_count_recent_failures", lambda _: 0, "good records|retries in"),
     "no share of keys is an outage": (Retries, "_are_keys_down", lambda _: False, "good records"),
@@ -125,7 +125,7 @@ PLANTED_WITH_SAFE = {
 }
 # The seeds that can show the rarer bugs.
 SUITS = {
-    "a commit passes a record that is put off": lambda world: world.later_s and world.outage_s == 40,
+    "a commit passes a record that is postponed": lambda world: world.later_s and world.outage_s == 40,
     "no share of records is an outage": lambda world: world.outage_s == 40 and world.rate > 1 and not world.later_s,
     "no share of keys is an outage": lambda world: world.hit_share < 1 and world.keys == 6 and not world.later_s,
     "no record passes a full window": lambda world: world.backlog > 400 and world.shares["bad"],
