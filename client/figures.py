@@ -11,10 +11,12 @@ import time
 from collections import deque
 from typing import NamedTuple
 
-from . import instance, telemetry
+from . import instance, telemetry, troubles
 
 # The pause between two samples, and the number of pauses over which rates are averaged.
 PAUSE_S, PAUSES = 1.0, 5
+# An idle relay or ``run_consumer`` takes five seconds to trust its database again, also after one error.
+OUTAGE_S = 8
 
 _reporters: dict[int, Reporter] = {}
 
@@ -49,6 +51,7 @@ class Totals(NamedTuple):
     late: float
     retries: float
     dead_letters: float
+    given_up: int
 
 
 def _read_metric_totals(now: float) -> Totals:
@@ -68,6 +71,7 @@ def _read_metric_totals(now: float) -> Totals:
         late=sum(telemetry.LATE.read_samples().values()),
         retries=sum(telemetry.RETRIES.read_samples().values()),
         dead_letters=sum(telemetry.DEAD_LETTERS.read_samples().values()),
+        given_up=troubles.given_up,
     )
 
 
@@ -95,14 +99,19 @@ class Reporter:
             "late": int(totals.late - before.late),
             "retries": int(totals.retries - before.retries),
             "dead_letters": int(totals.dead_letters - before.dead_letters),
+            "given_up": totals.given_up - before.given_up,
         }
         if not last and now > first.at:
             figures["in_per_s"] = (totals.consumed - first.consumed) / (now - first.at)
             figures["out_per_s"] = (totals.sent - first.sent) / (now - first.at)
             figures["restoring"] = int(sum(telemetry.RESTORE_LEFT.read_samples().values()))
-            figures["outage_s"] = int(max(telemetry.OUTAGE_TIME.read_samples().values(), default=0))
+            figures |= {name: troubles.measure_longest_wait_s(name) for name in ("outage_s", "outbox_s", "job_s")}
+            of_database = figures["outage_s"] if figures["outage_s"] >= OUTAGE_S else 0
+            figures["outage_s"] = int(max([of_database, *telemetry.OUTAGE_TIME.read_samples().values()]))
             if lags := telemetry.LAG.read_samples():
                 figures["lag"] = int(sum(lags.values()))
             if totals.handled > first.handled:
                 figures["handler_ms"] = 1000 * (totals.handler_s - first.handler_s) / (totals.handled - first.handled)
         instance.write_progress_line(self._pipe, f"figures {os.getpid()} {json.dumps(figures)}\n")
+        if lines := troubles.format_state_lines():
+            instance.write_progress_line(self._pipe, lines)

@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import atexit
 import importlib
 import logging  # before our hook for forks: Python runs the newest hook first, and an import needs logging's lock
 import os
@@ -134,6 +135,14 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *_HOMES})
+
+
+@atexit.register
+def _report_crash() -> None:
+    """``logeion run`` learns the exception that ends a program, also one from before its first connection."""
+    if hasattr(sys, "last_exc") and "LOGEION_PROGRESS" in os.environ:
+        importlib.import_module("logeion.client")
+        importlib.import_module("logeion.client.troubles").report_crash()
 
 
 def _before_fork() -> None:

@@ -13,7 +13,7 @@ from weakref import WeakSet
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.errors import LogeionError
 
-from .. import clock, crashes, telemetry
+from .. import clock, crashes, telemetry, troubles
 from ..arguments import with_argument_checks
 from ..consumer.closing import Closing
 from ..errors import ClosedError, LockLostError
@@ -266,6 +266,7 @@ class Queue[K, V]:
             return self._decode_job(lock)
         except DecodeError as error:
             telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type_label(error))
+            troubles.note_error(self._group, error, is_final=topic.policy != "raise")
             if topic.policy == "raise":
                 raise
             if topic.policy == "dead-letter":

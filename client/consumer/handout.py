@@ -12,7 +12,7 @@ from typing import Any
 from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.records import RAW
 
-from .. import clock, telemetry
+from .. import clock, telemetry, troubles
 from ..answers import Deferred
 from ..positions import Position, TopicPartition
 from ..progress import ReadProgress
@@ -259,6 +259,7 @@ class Handout[K, V]:
         if not position.progress.has_skipped(offset := records[0].offset):
             topic = self._topics[position.tp.topic]
             telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type_label(error))
+            troubles.note_error(self._group, error, is_final=topic.policy != "raise")
             if topic.policy == "raise":
                 raise error
             if topic.policy == "dead-letter":

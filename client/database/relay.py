@@ -16,11 +16,12 @@ from typing import Any, Literal
 
 from logeion.wire import errors
 
-from .. import clock, instance
+from .. import clock, instance, troubles
 from ..arguments import with_argument_checks
 from ..blocking.client import Client
 from ..stop_signals import stop_on_sigterm
 from .locks import Sweeper
+from .outbox import now_ms
 from .publisher import POLL_S, Publisher, Trouble, has_ready_events
 from .sql import OUTAGE_S, Sql, run_with_reconnects
 
@@ -103,6 +104,7 @@ class Relay:
         producer = self._client.producer(transactional_id=shared, max_block_ms=5_000, linger_ms=5)
         with contextlib.ExitStack() as stack:
             stack.callback(producer.close, 0)
+            wait = stack.enter_context(troubles.watch_wait("outbox_s"))
             producer.init_transactions()
             renewed = clock.now()
             publisher, sweeper = Publisher(self._client, sql, producer, self._troubles), Sweeper(sql)
@@ -119,6 +121,17 @@ class Relay:
                     if self._acquire_or_renew_lease(sql) != outbox_id:
                         return
                     sweeper.sweep_next_range()
+                    if instance.name():
+                        self._report_oldest_event(sql, wait)
+
+    def _report_oldest_event(self, sql: Sql, wait: troubles.Wait) -> None:
+        """Tells ``logeion run`` how long events wait. Only the time counts in which this relay has seen some."""
+        rows, now = sql.execute("SELECT saved_ms, topic, error FROM logeion_outbox ORDER BY id LIMIT 1"), clock.now()
+        wait.since = max(wait.since or now, now - (now_ms() - rows[0][0]) / 1000) if rows else None
+        if wait.since is not None and now - wait.since > LEASE_S:
+            [(_, topic, held)] = rows
+            cause = held or self._troubles.get(topic, Trouble()).error or "events come faster than they are published"
+            troubles.note_error("", "", f"topic {topic}: {cause}")
 
     def _is_outbox_drained(self, sql: Sql) -> bool:
         """Whether no event is ready. Raises the error of a topic that stays unavailable."""

@@ -16,7 +16,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from .. import clock
+from .. import clock, troubles
 from ..errors import ArgumentError, ClientError
 from ..handlers.django_connections import release_connections
 from .failures import database_error_codes, is_temporary
@@ -392,23 +392,25 @@ def run_with_reconnects(what: str, database: Any, steps: Steps, stop: threading.
     Raises the error once no step has succeeded for ``OUTAGE_S``.
     """
     stop = stop or threading.Event()
-    failing_since: float | None = None
-    while not stop.is_set():
-        try:
-            with _managed_connection(database) as sql:
-                began = clock.now()
-                with contextlib.closing(steps(sql)) as running:
-                    for has_worked in running:
-                        sql.end_step()
-                        if has_worked or clock.now() - began > RECOVERED_S:
-                            failing_since = None
-                        if stop.is_set():
-                            break
-            return
-        except Exception as error:
-            failing_since = failing_since or clock.now()
-            failing_s = clock.now() - failing_since
-            if not is_temporary(error) or failing_s > OUTAGE_S:
-                raise
-            log.warning("%s tries again after %s: %s", what, type(error).__name__, error)
-            stop.wait(min(0.1 + failing_s, 2.0))
+    with troubles.watch_wait("outage_s") as outage:
+        while not stop.is_set():
+            try:
+                with _managed_connection(database) as sql:
+                    began = clock.now()
+                    with contextlib.closing(steps(sql)) as running:
+                        for has_worked in running:
+                            sql.end_step()
+                            troubles.has_succeeded |= has_worked
+                            if has_worked or clock.now() - began > RECOVERED_S:
+                                outage.since = None
+                            if stop.is_set():
+                                break
+                return
+            except Exception as error:
+                outage.since = outage.since or clock.now()
+                failing_s = clock.now() - outage.since
+                if not is_temporary(error) or failing_s > OUTAGE_S:
+                    raise
+                troubles.note_error("", error)
+                log.warning("%s tries again after %s: %s", what, type(error).__name__, error)
+                stop.wait(min(0.1 + failing_s, 2.0))

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 from logeion.wire.errors import LogeionError
 
-from .. import clock, instance, telemetry
+from .. import clock, instance, telemetry, troubles
 from ..consumer.closing import run_to_completion
 from ..consumer.consumer import Consumer
 from ..consumer.handout import Gathered, Handout
@@ -317,6 +317,7 @@ class Dispatcher:
             entry.work.dismiss()
             self._on_handler_failed(entry, error)
         else:
+            troubles.has_succeeded = True
             began = boxes.running[entry]
             boxes.note_call_time(entry, now - began)
             if self._retrier is not None:
@@ -355,6 +356,7 @@ class Dispatcher:
             cause, error = error, LogeionError(f"the handler of {entry} was cancelled, so its record is not finished")
             error.__cause__ = cause
         telemetry.FAILED.add(1, self._group, entry.window.tp.topic, telemetry.error_type_label(error))
+        troubles.note_error(self._group, error)
         if self._retrier is not None and isinstance(error, Exception) and not isinstance(error, HandlerNotRunError):
             if entry in self._cancelled:  # it has failed while it was cleaning up
                 return self._boxes.fail(entry)

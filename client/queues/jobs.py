@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
 from logeion.wire.reasons import Reason
 
-from .. import clock, telemetry
+from .. import clock, telemetry, troubles
 from ..arguments import with_argument_checks
 from ..errors import ClientError, RejectError
 from ..forks import not_picklable_error, used_after_fork_error
@@ -230,6 +230,7 @@ class Job[K, V]:
     def _report_outcome(self, outcome: int, reason: Reason | None, ended_at: float) -> None:
         if self._lock.running_since is not None:
             self._record_metrics(outcome, ended_at - self._lock.running_since)
+            troubles.note_job_end(self._home.group, outcome == ACK_ACCEPT, reason)
             self._home.worker.machine.end_job(self._lock, outcome, ended_at, reason)
 
     def _end_span(self) -> None:

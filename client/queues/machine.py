@@ -103,6 +103,10 @@ class WorkerMachine:
         """Whether no job runs or waits here."""
         return self._waiting.room == self.max_jobs
 
+    def find_oldest_start(self) -> float | None:
+        """For any thread: when the oldest running job began."""
+        return self._running.find_oldest_start()
+
     def find_hanging_job(self, now: float) -> tuple[Lock | None, bool]:
         """For any thread: the oldest job that hangs, and whether such jobs keep the worker from running others."""
         is_blocked = any(now > session.renew_at + OVERDUE_S for session in self._sessions.copy().values())

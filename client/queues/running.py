@@ -14,7 +14,7 @@ OVERDUE_MAX = 100
 
 
 class RunningJobs:
-    """Any thread may call ``add``, ``len`` and ``jobs_past_timeout``. Only the client's loop calls the rest."""
+    """Any thread may call ``add``, ``len``, ``find_oldest_start`` and ``jobs_past_timeout``. Else only the loop."""
 
     def __init__(self, max_jobs: int, timeout_s: float) -> None:
         self.overdue_max: int = max(OVERDUE_MAX, max_jobs)
@@ -47,6 +47,10 @@ class RunningJobs:
     def schedule_overdue_check(self) -> None:
         """Call this when a job may have lost its lock."""
         self.check_at = -math.inf
+
+    def find_oldest_start(self) -> float | None:
+        """When the oldest job began."""
+        return next((deadline - self._timeout_s for deadline in self._deadlines.copy().values()), None)
 
     def jobs_past_timeout(self, now: float) -> list[Lock]:
         """The jobs that have run past their timeout, the oldest first."""

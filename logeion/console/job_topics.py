@@ -1,4 +1,4 @@
-"""The two topics of a program, as a client reads and writes them. The calls raise LogeionError."""
+"""The topics of a program, as a client reads and writes them. The calls raise LogeionError."""
 
 from __future__ import annotations
 
@@ -28,14 +28,20 @@ from logeion.wire.records import Record, decode_batch_records
 
 HOUR_MS = 3_600_000
 # The brokers stamp the reports, so the clocks of the program's hosts do not matter.
-STATUS_SETTINGS = {"retention.ms": str(HOUR_MS), "segment.ms": str(HOUR_MS), "message.timestamp.type": "LogAppendTime"}
+# The last report of a lost program is a finding for as long as it is kept, so only the size limit is small.
+STATUS_SETTINGS = {
+    "retention.ms": str(7 * 24 * HOUR_MS),
+    "retention.bytes": str(2**20),
+    "segment.ms": str(HOUR_MS),
+    "message.timestamp.type": "LogAppendTime",
+}
 ORDERS_SETTINGS = {"cleanup.policy": "compact", "segment.ms": str(24 * HOUR_MS)}
 # A larger batch is not from a runner or from `logeion program`, and is skipped.
 BATCH_BYTES, BATCH_RECORDS = 2**20, 1_000
 
 
 class JobTopics:
-    """The reports and the orders of one program. Both are in partition 0."""
+    """The reports, the errors and the orders of one program. All are in partition 0."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self._cluster, self._name = cluster, name
@@ -57,7 +63,14 @@ class JobTopics:
     async def publish_status(self, status: RunnerStatus) -> None:
         """Publish a report. The topic is created if it is missing."""
         await self._ensure_topic(self._status, STATUS_SETTINGS)
-        await self._produce_json_record(self._status, status.record_key.encode(), jobs.fit_report(status))
+        report = jobs.fit_report(status.without_error_texts())
+        await self._produce_json_record(self._status, status.record_key.encode(), report)
+
+    async def publish_error_texts(self, status: RunnerStatus) -> None:
+        """Publish the errors of a report, with their texts. The topic is created if it is missing."""
+        await self._ensure_topic(topic := jobs.ERRORS_PREFIX + self._name, STATUS_SETTINGS)
+        errors = RunnerStatus(host=status.host, run=status.run, error=status.error, crash=status.crash)
+        await self._produce_json_record(topic, status.record_key.encode(), errors)
 
     async def fetch_latest_orders(self, host: str) -> list[Order]:
         """The newest order of each kind for this host. The topic is created if it is missing."""

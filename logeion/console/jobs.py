@@ -1,6 +1,7 @@
-"""The messages between the runners of a program and its operators, in two topics. New releases only add fields. Pure.
+"""The messages between the runners of a program and its operators, in three topics. New releases only add fields. Pure.
 
 Each program has its own topics, so that ACLs say who may report for it, who may see it, and who may control it.
+The texts of its errors may hold records' data. So they are only in the third topic, in reports without instances.
 """
 
 from __future__ import annotations
@@ -14,11 +15,12 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-STATUS_PREFIX, ORDERS_PREFIX = "_job-status.", "_job-orders."
+STATUS_PREFIX, ORDERS_PREFIX, ERRORS_PREFIX = "_job-status.", "_job-orders.", "_job-errors."
 # Names have no dots, so that an instance's id can be told from all others inside a longer id.
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}")
 INSTANCES_MAX, ERROR_MAX = 128, 200
 # A runner reports at least this often. It counts as lost after the second time, and is not shown after the third.
+# But a program that was lost or has failed keeps its last report.
 REPORT_MS, LOST_MS, SHOWN_MS = 5_000, 20_000, 300_000
 # How many of the newest reports a reader looks at, and how many bytes of each.
 REPORTS_MAX, REPORT_BYTES = 500, 65_536
@@ -36,9 +38,10 @@ WAITS_FOR_OUTAGE = "waits for an outage to end: its log has the handler's error"
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
     """What Logeion's clients in a program have measured, in records. None is unknown.
 
-    ``failed``, ``late``, ``retries`` and ``dead_letters`` count from the runner's start. ``restoring`` is what is left
-    to read of changelogs. ``handler_ms`` is the mean time for a record. ``outage_s`` is the longest wait for the end of
-    an outage that still goes on.
+    ``failed``, ``late``, ``retries``, ``dead_letters`` and ``given_up`` count from the runner's start. The last are
+    records that got no retry: they are skipped, or letters. ``restoring`` is what is left to read of changelogs.
+    ``handler_ms`` is the mean time for a record. ``outage_s`` is the longest wait for the end of an outage that still
+    goes on. ``outbox_s`` is the wait of an outbox's oldest event, and ``job_s`` the time of an unusually long job.
     """
 
     in_per_s: Amount = 0.0
@@ -51,10 +54,13 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     retries: Count = 0
     dead_letters: Count = 0
     outage_s: Count = 0
+    given_up: Count = 0
+    outbox_s: Count = 0
+    job_s: Count = 0
 
     def counts(self) -> dict[str, int]:
         """The figures that add up over time."""
-        return {"failed": self.failed, "late": self.late, "retries": self.retries, "dead_letters": self.dead_letters}
+        return {name: getattr(self, name) for name in ("failed", "late", "retries", "dead_letters", "given_up")}
 
 
 def sum_process_metrics(parts: Iterable[Figures | None]) -> Figures | None:
@@ -75,7 +81,22 @@ def sum_process_metrics(parts: Iterable[Figures | None]) -> Figures | None:
         retries=min(sum(part.retries for part in known), COUNT_MAX),
         dead_letters=min(sum(part.dead_letters for part in known), COUNT_MAX),
         outage_s=max(part.outage_s for part in known),
+        given_up=min(sum(part.given_up for part in known), COUNT_MAX),
+        outbox_s=max(part.outbox_s for part in known),
+        job_s=max(part.job_s for part in known),
     )
+
+
+class ProgramError(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An exception of a program: the ``name`` of its class, and its ``text``. Each field may be empty.
+
+    ``later_s`` is the delay of a ``RetryLaterError``.
+    """
+
+    group: Annotated[str, Meta(max_length=ERROR_MAX)] = ""
+    name: Words = ""
+    text: Words = ""
+    later_s: Count | None = None
 
 
 class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,7 +111,7 @@ class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def waits_for_outage(self) -> bool:
-        """Whether a group's ``run`` waits for the end of an outage."""
+        """Whether a group's ``run``, a relay or ``run_consumer`` waits for the end of an outage."""
         return bool(self.figures and self.figures.outage_s)
 
 
@@ -99,6 +120,7 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     ``given`` is the command's ``-n``. ``restart`` is the number of the last restart that the runner was told,
     ``restarting`` whether that still goes on, and ``restart_error`` why it was given up. The reader sets ``at_ms``.
+    ``error`` is the last one of a handler, and ``crash`` the exception of the last instance that has crashed.
     """
 
     host: Name
@@ -113,6 +135,8 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
     restart_error: Words = ""
     problem: Words = ""
     at_ms: int = 0
+    error: ProgramError | None = None
+    crash: ProgramError | None = None
 
     @property
     def record_key(self) -> str:
@@ -124,13 +148,26 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the runner takes orders."""
         return self.state in ("running", "paused")
 
+    @property
+    def failed_instances(self) -> list[InstanceStatus]:
+        """Those that are given up. None counts once an operator has paused, stopped or scaled it away."""
+        wanted = [instance for instance in self.instances if instance.number < self.wanted]
+        has_ended_by_itself = self.state == "stopped" and len(wanted) == self.wanted
+        counts = self.state == "running" or has_ended_by_itself
+        return [instance for instance in wanted if counts and instance.state == "failed"]
+
+    def without_error_texts(self) -> RunnerStatus:
+        """The report for the status topic."""
+        error, crash = (known and replace(known, text="") for known in (self.error, self.crash))
+        return replace(self, error=error, crash=crash)
+
 
 def fit_report(status: RunnerStatus) -> RunnerStatus:
     """The report, with shorter errors if readers would cut it off. That takes many instances with huge figures."""
     if len(msgspec.json.encode(status)) <= REPORT_BYTES:
         return status
-    shorter = [replace(instance, last_error=instance.last_error[: ERROR_MAX // 2]) for instance in status.instances]
-    return replace(status, instances=shorter)
+    first, *others = status.instances
+    return replace(status, instances=[first, *(replace(other, last_error=other.last_error[:10]) for other in others)])
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
@@ -206,17 +243,16 @@ def job_from_reports(name: str, reports: Iterable[tuple[int, str, str]], now_ms:
     runners: dict[str, RunnerStatus] = {}
     newest: dict[str, str] = {}
     replaced: dict[str, set[str]] = {}
+    is_last = True
     for at_ms, key, value in reports:
         host = key.partition("/")[0]
         if host not in newest:
-            if (
-                at_ms > now_ms - SHOWN_MS
-                and (status := _decode_runner_status(value)) is not None
-                and status.record_key == key
-            ):
-                lost = status.alive and at_ms < now_ms - LOST_MS
-                runners[host] = replace(status, at_ms=at_ms, state="lost" if lost else status.state)
-                newest[host], replaced[host] = key, set()
+            is_recent = at_ms > now_ms - SHOWN_MS
+            if (is_recent or is_last) and (status := decode_report(at_ms, key, value)) is not None:
+                is_last, lost = False, status.alive and at_ms < now_ms - LOST_MS
+                if is_recent or status.state == "running" or status.failed_instances:
+                    runners[host] = replace(status, state="lost") if lost else status
+                    newest[host], replaced[host] = key, set()
         elif key != newest[host]:
             if at_ms > now_ms - LOST_MS:
                 replaced[host].add(key)
@@ -231,9 +267,11 @@ def job_with_unknown_state(name: str, why: str) -> Job:
     return Job(name=name, state="unknown", running=0, wanted=0, restarts=0, problem=why, runners=[])
 
 
-def _decode_runner_status(value: str) -> RunnerStatus | None:
+def decode_report(at_ms: int, key: str, value: str) -> RunnerStatus | None:
+    """The report in a record; None for anything else."""
     with contextlib.suppress(msgspec.DecodeError, UnicodeError, RecursionError):
-        return msgspec.json.decode(value, type=RunnerStatus)
+        if (status := msgspec.json.decode(value, type=RunnerStatus)).record_key == key:
+            return replace(status, at_ms=at_ms)
     return None
 
 
@@ -248,7 +286,7 @@ def _job_from_runners(name: str, runners: list[RunnerStatus]) -> Job:
         f"{runner.host}: instance {instance.number} {WAITS_FOR_OUTAGE}"
         for runner in alive
         for instance in runner.instances
-        if instance.waits_for_outage
+        if instance.waits_for_outage and not (runner.error and runner.error.later_s is not None)
     ]
     state: JobState = "running" if running >= wanted else "degraded"
     if all(runner.state == "paused" for runner in alive):

@@ -77,6 +77,9 @@ class AgentShell:
         self._keepers: dict[int, int] = {}
         # What does not work, by what the Agent tried to do.
         self._problems: dict[str, str] = {}
+        # The errors whose texts are published, and whether that was refused. More refusals would be a finding.
+        self._told: object = None, None
+        self._is_refused = False
 
     async def run(self, signals: int) -> None:
         """Run until the machine has nothing more to do."""
@@ -105,6 +108,7 @@ class AgentShell:
         for task in self._tasks:
             task.cancel()
         if "report" not in self._problems:
+            await self._report_error_texts(self._status)
             await self._try_cluster_call("report", self._topics.publish_status(self._status))
         await self._topics.aclose()
         await self._cluster.close()
@@ -265,11 +269,24 @@ class AgentShell:
     async def _report_status_forever(self) -> None:
         while True:
             self._news.clear()
-            if not await self._try_cluster_call("report", self._topics.publish_status(self._status)):
+            if not await self._try_cluster_call("report", self._topics.publish_status(status := self._status)):
                 await asyncio.sleep(RETRY_S)
                 continue
+            await self._report_error_texts(status)
             await asyncio.sleep(TICK_S)
             await _wait_for_event(self._news, REPORT_MS / 1000)
+
+    async def _report_error_texts(self, status: RunnerStatus) -> None:
+        async def publish_texts() -> None:
+            try:
+                await self._topics.publish_error_texts(status)
+            except LogeionError as error:
+                self._is_refused = not retry_advice(error).retry
+                raise
+            self._told = status.error, status.crash
+
+        if (status.error, status.crash) != self._told and not self._is_refused:
+            await self._try_cluster_call("report the texts of errors", publish_texts())
 
     async def _try_cluster_call(self, what: str, call: Coroutine[Any, Any, None]) -> bool:
         """Whether a call to the cluster has worked. Of failures in a row, only the first is logged."""

@@ -26,13 +26,16 @@ from logeion.console.jobs import (
     sanitize_text,
 )
 
-from .progress import Meter, Watch
+from .progress import Meter, Outcomes, Watch
 
 # How long the group waits for a dead member's successor.
 GRACE_S = 1.0
 # The time until an instance counts as running. If its predecessor reported progress it must do so, too, or last longer.
 # An instance without a known pid must last longer, too: its Keeper is slow, or a full disk has refused the note.
 SETTLE_S, SILENT_SETTLE_S = 3.0, 60.0
+# In a restart, an instance whose predecessor had work gets this long to succeed with a record. If only failures come,
+# at least so many, the restart is given up so long after the first.
+TRIAL_S, TRIAL_FAILURES = 10.0, 3
 LOOP_S = 60.0
 # So many exits within that time are followed by a start at once.
 FREE_RESTARTS = 3
@@ -97,6 +100,7 @@ class Instance:
     exits: Restarts
     watch: Watch
     meter: Meter = field(default_factory=Meter)
+    outcomes: Outcomes = field(default_factory=Outcomes)
     state: State = "waiting"
     incarnation: int = 0
     pid: int = 0
@@ -113,6 +117,7 @@ class Instance:
     # Whether its groups were left to wait for its next start.
     awaited: bool = False
     spoke_before: bool = False
+    had_work_before: bool = False
 
 
 @dataclass
@@ -141,6 +146,7 @@ class RunnerMachine:
         self._rollout: Rollout | None = None
         self._effects: list[Effect] = []
         self._sampled = now
+        self._error, self._crash = earlier.error, earlier.crash
         for known in earlier.instances:
             instance = self._get_or_add_instance(known.number)
             instance.restarts, instance.last_error = known.restarts, known.last_error
@@ -196,6 +202,7 @@ class RunnerMachine:
             return
         asked, killed = instance.state == "stopping", instance.killed
         instance.spoke_before = instance.spoke_before or instance.watch.spoke
+        instance.had_work_before = instance.outcomes.has_had_work
         instance.state, instance.incarnation, instance.pid, instance.killed = "waiting", 0, 0, ""
         instance.clean = False
         instance.meter.on_instance_exited()
@@ -205,7 +212,7 @@ class RunnerMachine:
             instance.state = "finished"
             self._effects.append(Say(f"instance {number} has finished"))
             return
-        cause = killed or _format_exit_cause(status)
+        cause, self._crash = killed or _format_exit_cause(status), instance.outcomes.crash
         pause = None if status == EXIT_FAILED else instance.exits.on_actor_exit(now)
         if pause is None:
             instance.state = "failed"
@@ -218,10 +225,10 @@ class RunnerMachine:
             Say(f"instance {number} {cause}" + (f"; next start in {pause:g} s" if pause else ""), True)
         )
         if self._rollout is not None and number in self._rollout.begun:
-            self._rollout, self._restart_error = (
-                None,
-                sanitize_text(f"the restart was given up: instance {number} {cause}"),
-            )
+            self._give_up_restart(f"instance {number} {cause}")
+
+    def _give_up_restart(self, why: str) -> None:
+        self._rollout, self._restart_error = None, sanitize_text(f"the restart was given up: {why}")
 
     def on_cleanup_done(self, number: int, *, reached: bool) -> None:
         """``Clear`` is done. An instance waits until the cluster can be reached, so an outage makes no crash loop."""
@@ -239,7 +246,9 @@ class RunnerMachine:
     def on_progress_data(self, number: int, data: bytes, now: float) -> None:
         """These bytes have come on an instance's progress pipe."""
         if (instance := self.instances.get(number)) is not None and instance.incarnation:
-            instance.meter.on_progress_lines(instance.watch.on_progress_data(data, now), now)
+            lines = instance.watch.on_progress_data(data, now)
+            instance.meter.on_progress_lines(lines, now)
+            instance.outcomes.on_progress_lines(lines, now)
 
     def on_memory_measured(self, number: int, memory: int) -> None:
         """An instance's processes hold ``memory`` bytes."""
@@ -262,6 +271,7 @@ class RunnerMachine:
             self._sampled = now
             for instance in self.instances.values():
                 instance.meter.refresh_totals(now)
+            self._choose_last_error()
         for instance in list(self.instances.values()):
             if instance.incarnation:
                 self._check_live_instance(instance, now)
@@ -269,6 +279,15 @@ class RunnerMachine:
                 self._effects += self._clean_up_or_start(instance, now)
         effects, self._effects = self._effects, []
         return effects
+
+    def _choose_last_error(self) -> None:
+        """That of the instance with the longest outage, or else the newest."""
+
+        def rank(instance: Instance) -> tuple[int, float]:
+            return instance.meter.shown.outage_s if instance.meter.shown else 0, instance.outcomes.failed_at
+
+        if failed := [instance for instance in self.instances.values() if instance.outcomes.error]:
+            self._error = max(failed, key=rank).outcomes.error
 
     def _should_run(self, instance: Instance) -> bool:
         over = instance.state in ("failed", "finished")
@@ -302,7 +321,7 @@ class RunnerMachine:
         elif needed and now >= instance.due:
             self._incarnation += 1
             instance.state, instance.incarnation, instance.since = "starting", self._incarnation, now
-            instance.watch = Watch(self._limits.hung_s)
+            instance.watch, instance.outcomes = Watch(self._limits.hung_s), Outcomes()
             yield Start(instance.number, instance.incarnation)
 
     def _request_stop(self, instance: Instance, now: float) -> None:
@@ -319,7 +338,7 @@ class RunnerMachine:
     def _advance_rolling_restart(self, now: float) -> None:
         while (rollout := self._rollout) is not None:
             last = self.instances.get(rollout.begun[-1]) if rollout.begun else None
-            if last is not None and last.state != "running" and self._should_run(last):
+            if last is not None and self._should_run(last) and not self._has_passed_trial(last, now):
                 return
             if not rollout.left:
                 self._rollout = None
@@ -330,6 +349,22 @@ class RunnerMachine:
                     self._request_stop(instance, now)
                 else:
                     instance.state = "waiting"
+
+    def _has_passed_trial(self, instance: Instance, now: float) -> bool:
+        """Whether the restart may go on after this instance. Gives the restart up if all its handlers fail."""
+        outcomes = instance.outcomes
+        if instance.state != "running" or outcomes.has_succeeded:
+            return instance.state == "running"
+        if outcomes.error is None or outcomes.first_error_at is None:
+            return not instance.had_work_before or now - instance.since >= TRIAL_S
+        if now - outcomes.first_error_at < TRIAL_S:
+            return False
+        if outcomes.failures < TRIAL_FAILURES and (not outcomes.has_outage or outcomes.error.later_s is not None):
+            return True
+        last = f", the last with {outcomes.error.name}" if outcomes.error.name else ""
+        self._give_up_restart(f"all calls of the handlers of instance {instance.number} have failed{last}")
+        self._effects.append(Say(self._restart_error, True))
+        return False
 
     # How things are
 
@@ -367,6 +402,8 @@ class RunnerMachine:
             restart=self._restart,
             restarting=self._rollout is not None,
             restart_error=self._restart_error,
+            error=self._error,
+            crash=self._crash,
         )
 
 

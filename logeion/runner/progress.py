@@ -2,23 +2,26 @@
 
 ``alive [SECONDS [LOOP]]`` promises the same line again within ``SECONDS``. ``done [LOOP]`` takes that back.
 A program that has promised nothing never counts as hung. ``figures PID JSON`` comes from ``client/figures.py``, and is
-no sign of progress. Other lines are ignored.
+no sign of progress. Nor are the lines of ``client/troubles.py``: ``error JSON``, ``crash JSON`` and ``works``.
+Other lines are ignored.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import re
 
 import msgspec
 from msgspec.structs import replace
 
-from logeion.console.jobs import Figures, sum_process_metrics
+from logeion.console.jobs import Figures, ProgramError, sum_process_metrics
 
 DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
 _LINE = re.compile(rb"(?:alive(?: (\d{1,12}(?:\.\d+)?)(?: (.*))?)?|(done)(?: (.*))?)\r?")
 _FIGURES = re.compile(rb"figures (\d+) (.*)")
+_ERROR = re.compile(rb"(error|crash) (.*)")
 # The time after which the rates and the lag of a silent process no longer count.
 SILENT_S = 5.0
 PROCESSES_MAX = 1_000
@@ -50,6 +53,44 @@ class Meter:
     def on_instance_exited(self) -> None:
         """The instance has no process now."""
         self._processes, self.shown = {}, self._counts
+
+
+class Outcomes:
+    """How the handlers of one start have done."""
+
+    def __init__(self) -> None:
+        self.has_succeeded: bool = False
+        self.failures: int = 0
+        self.has_outage: bool = False
+        self.first_error_at: float | None = None
+        self.error: ProgramError | None = None
+        self.crash: ProgramError | None = None
+        # When the failures last grew, or ``error`` last changed.
+        self.failed_at: float = -math.inf
+
+    @property
+    def has_had_work(self) -> bool:
+        """Whether a handler has ended, in any way."""
+        return self.has_succeeded or self.error is not None
+
+    def on_progress_lines(self, lines: list[bytes], now: float) -> None:
+        """Take in these lines."""
+        for line in lines:
+            self.has_succeeded |= line == b"works"
+            with contextlib.suppress(msgspec.DecodeError, UnicodeError):
+                if found := _FIGURES.fullmatch(line):
+                    told = msgspec.json.decode(found[2], type=Figures)
+                    self.failures, self.has_outage = self.failures + told.failed, told.outage_s > 0
+                    self.failed_at = now if told.failed else self.failed_at
+                elif found := _ERROR.fullmatch(line):
+                    self._on_error(found[1], msgspec.json.decode(found[2], type=ProgramError), now)
+
+    def _on_error(self, kind: bytes, error: ProgramError, now: float) -> None:
+        if kind == b"crash":
+            self.crash = error
+        elif error != self.error:
+            self.error, self.failed_at = error, now
+            self.first_error_at = now if self.first_error_at is None else self.first_error_at
 
 
 class Watch:

@@ -21,7 +21,7 @@ from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.console.jobs import STATUS_PREFIX
+from logeion.console.jobs import ERRORS_PREFIX, STATUS_PREFIX
 from logeion.log.config import BROKER_NAMES, TIERED, VALIDATION_CONFIGS, is_true
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import (
@@ -132,7 +132,7 @@ class Restore:
         coming = {BROKER_NAMES[key]: value for key, value in saved.items() if key in BROKER_NAMES}
         restored = []
         for topic in self._topics:
-            if topic.name.startswith(STATUS_PREFIX):
+            if topic.name.startswith((STATUS_PREFIX, ERRORS_PREFIX)):
                 continue  # nobody reads a program's old heartbeats
             own, _ = await self._resolve_topic_settings(topic)
             replicas, settings = await try_topic_creation(self._cluster, topic.name, 1, topic.replicas, own)

@@ -44,6 +44,7 @@ FIGURES: dict[str, Callable[[Figures], float | None]] = {
     "retries": lambda figures: figures.retries or None,
     "dead-letters": lambda figures: figures.dead_letters or None,
     "outage-s": lambda figures: figures.outage_s or None,
+    "outbox-s": lambda figures: figures.outbox_s or None,
     "handler-ms": lambda figures: figures.handler_ms,
     "late": lambda figures: figures.late or None,
     "restoring": lambda figures: figures.restoring or None,
@@ -184,7 +185,10 @@ def _require_runners(name: str, runners: list[RunnerStatus]) -> list[RunnerStatu
 @click.option("--host", help="Restart only the instances of this host.  [default: one host after the other]")
 @connection_options
 def restart(name: str, host: str | None, bootstrap: str, timeout_s: float) -> None:
-    """Restart the instances one at a time, also those that have failed. Stops if a restarted instance crashes."""
+    """Restart the instances one at a time, also those that have failed.
+
+    Stops if a restarted instance crashes, or if all calls of its handlers fail.
+    """
 
     async def restart_on_host(topics: JobTopics, runner: RunnerStatus) -> None:
         number = runner.restart + 1

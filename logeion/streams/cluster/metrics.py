@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from logeion.client import telemetry
+from logeion.client import telemetry, troubles
 from logeion.client.positions import TopicPartition
 
 from ..machine import Machine
@@ -40,6 +40,9 @@ class Metrics:
             telemetry.CONSUMED.add(count, self._group, topic)
         for failure in machine.failures:
             telemetry.FAILED.add(1, self._group, failure.topic, failure.error_type)
+            text = failure.text.partition(f" {failure.error_type}: ")[2] or failure.text
+            troubles.note_error(self._group, failure.error_type, text, is_final=True)
+        troubles.has_succeeded |= sum(machine.uncommitted_record_counts.values()) > len(machine.failures)
         telemetry.LATE.add(machine.late_record_stats[0], self._group)
 
     def clear_gauges(self) -> None:

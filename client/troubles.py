@@ -1,0 +1,118 @@
+"""What goes wrong in this process, for ``logeion run``: the handlers' last errors, and the work that waits.
+
+An error's text may hold a record's data. So it is in no metric, and goes only to the runner. Any thread may call.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import sys
+from collections.abc import Iterator
+
+from logeion.wire.reasons import Reason
+
+from . import clock, instance, telemetry
+from .address_secrets import remove_address_secrets
+from .errors import RetryLaterError
+
+# With these, a line of the progress pipe stays within its 512 bytes.
+NAME_MAX, GROUP_MAX, TEXT_MAX = 60, 100, 200
+GROUPS_MAX = 100
+
+# Whether a handler of this process has ever succeeded.
+has_succeeded = False
+# The records that were given up at their first failure.
+given_up = 0
+# By group: the fields of its last error. The newest comes last.
+_errors: dict[str, dict[str, object]] = {}
+_waits: set[Wait] = set()
+
+
+def note_error(group: str, error: BaseException | str, text: str | None = None, *, is_final: bool = False) -> None:
+    """Keeps a handler's error, or its class and ``text``. ``is_final``: the record gets no retry."""
+    global given_up
+    if instance.name() is None:
+        return
+    given_up += is_final
+    if _errors.pop(group, None) or len(_errors) < GROUPS_MAX:
+        _errors[group] = _describe_error(group, error, text)
+
+
+def note_job_end(group: str, is_done: bool, reason: Reason | None) -> None:
+    """Notes that a queue's job is done, or has failed for this reason."""
+    global has_succeeded
+    if is_done:
+        has_succeeded = True
+    elif reason is not None:
+        note_error(group, reason.exception, reason.text)
+
+
+def _describe_error(group: str, error: BaseException | str, text: str | None = None) -> dict[str, object]:
+    if text is None:
+        text = ""
+        with contextlib.suppress(Exception):  # a ``__str__`` may raise
+            text = "" if isinstance(error, str) else str(error)
+    if not group and len(groups := {labels[0] for labels in telemetry.CONSUMED.read_samples()}) == 1:
+        group = groups.pop()
+    fields: dict[str, object] = {
+        "group": group if len(group) <= GROUP_MAX else "",
+        "name": _to_ascii(telemetry.error_type_label(error))[:NAME_MAX],
+        "text": _to_ascii(remove_address_secrets(text), TEXT_MAX),
+    }
+    return fields | {"later_s": math.ceil(min(error.after, 1e9))} if isinstance(error, RetryLaterError) else fields
+
+
+def _to_ascii(text: str, most: int = NAME_MAX) -> str:
+    return "".join(char if " " <= char <= "~" else "?" for char in " ".join(text[: 2 * most].split())[:most])
+
+
+def format_state_lines() -> str:
+    """The lines for the progress pipe. The last error is that of the longest outage, or else the newest."""
+    outages, errors = telemetry.OUTAGE_TIME.read_samples(), _errors.copy()
+    group = max(reversed(errors), key=lambda group: outages.get((group,), 0), default=None)
+    return ("" if group is None else f"error {json.dumps(errors[group])}\n") + "works\n" * has_succeeded
+
+
+def report_crash() -> None:
+    """Tells the runner of the exception that ends this process, if there is one."""
+    if isinstance(error := getattr(sys, "last_exc", None), Exception) and instance.name() is not None:
+        line = f"crash {json.dumps(_describe_error('', error))}\n"
+        instance.write_progress_line(os.environ.get(instance.PROGRESS), line)
+
+
+class Wait:
+    """Work that has waited ``since`` this monotonic time; None while nothing waits. It shows as the ``figure``."""
+
+    def __init__(self, figure: str) -> None:
+        self.figure: str = figure
+        self.since: float | None = None
+
+
+@contextlib.contextmanager
+def watch_wait(figure: str) -> Iterator[Wait]:
+    """A ``Wait`` that counts until the block ends."""
+    _waits.add(wait := Wait(figure))
+    try:
+        yield wait
+    finally:
+        _waits.discard(wait)
+
+
+def measure_longest_wait_s(figure: str) -> int:
+    """The seconds of the longest wait of this kind."""
+    now, begins = clock.now(), [wait.since for wait in _waits.copy() if wait.figure == figure]
+    return int(max((now - since for since in begins if since is not None), default=0))
+
+
+def _forget_after_fork() -> None:
+    global has_succeeded, given_up
+    has_succeeded, given_up = False, 0
+    _errors.clear()
+    _waits.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget_after_fork)
