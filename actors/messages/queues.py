@@ -31,6 +31,10 @@ class StoredRange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     rejected: bool = False
 
 
+# A record keeps failing from so many attempts on, if its waits between them add up to this time.
+FAILING_ATTEMPTS, FAILING_MS = 3, 20_000
+
+
 class QueueProgress(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How far a group has come in a partition. Each record below ``end`` is finished, unless ``ranges`` has it.
 
@@ -181,6 +185,9 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     # The end of the readable records, and the oldest one that waits or is locked; -1 if that is not known.
     end: int = -1
     oldest: int = -1
+    # The unfinished records that keep failing, and the reason that one of them has.
+    failing: int = 0
+    reason: Reason | None = None
 
 
 class QueuesDescribed(Message, frozen=True, kw_only=True):
@@ -295,9 +302,10 @@ class CountLocks(Message, frozen=True, kw_only=True):
 
 
 class LocksCounted(Message, frozen=True, kw_only=True):
-    """Queue to QueueStore: the number of locked records."""
+    """Queue to QueueStore: the number of locked records, and ``QueueEntry.reason``."""
 
     locked: int
+    reason: Reason | None = None
 
 
 AnyQueueMessage = (

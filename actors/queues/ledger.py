@@ -67,6 +67,11 @@ class Account:
         """The record that replaces all earlier ones."""
         return replace(self.head, progress=self.progress)
 
+    def count_failing(self, attempts: int, log_start: int) -> int:
+        """The unfinished records that have failed so often."""
+        runs = self.open.iter_range(log_start, self.end)
+        return sum(run.size for run in runs if run.state == m.AVAILABLE and run.count >= attempts)
+
     def describe_queue(
         self, key: QueueKey, log: tuple[int, int] | None, locks: int | None, now_ms: int
     ) -> m.QueueEntry:

@@ -111,7 +111,9 @@ class ProgressWriter(Component):
 
     @handles(m.CountLocks)
     def _count_locks(self, lane: Lane, request: int, message: m.CountLocks) -> m.LocksCounted:
-        return m.LocksCounted(locked=self.machine.locked.size if self.machine is not None else 0)
+        if (machine := self.machine) is None:
+            return m.LocksCounted(locked=0)
+        return m.LocksCounted(locked=machine.locked.size, reason=machine.reasons.find_latest(m.FAILING_ATTEMPTS))
 
     def call_when_stored(self, done: Callable[[bool], None], *, new_write: bool = False) -> None:
         """Call ``done(True)`` once all changes so far are durable, which may be now; or ``done(False)`` at a deadline.

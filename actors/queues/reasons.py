@@ -35,6 +35,10 @@ class Reasons:
             if len(self.by_offset) < most or offset in self.by_offset:
                 self.by_offset[offset] = failure
 
+    def find_latest(self, attempts: int) -> Reason | None:
+        """The reason of the newest record that has failed so often."""
+        return next((reason for reason, attempt in reversed(self.by_offset.values()) if attempt >= attempts), None)
+
     def forget_reasons(self, run: Run) -> None:
         """These records are finished."""
         offsets = range(run.first, run.last + 1)

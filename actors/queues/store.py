@@ -202,11 +202,12 @@ class StoreShell(StateLogShell):
     ) -> m.QueueEntry:
         state, locks = (answer.result() if answer.done() else None for answer in answers)
         account, log = self.ledger.accounts[key], None
+        settings = QueueSettings.from_configs(self._topics.image.config_overrides("group", key.group))
         if isinstance(state, m.Advanced):
-            committed = QueueSettings.from_configs(
-                self._topics.image.config_overrides("group", key.group)
-            ).is_read_committed
-            log = state.log_start, state.last_stable if committed else state.high_watermark
-        locked = locks.locked if isinstance(locks, m.LocksCounted) else None
+            log = state.log_start, state.last_stable if settings.is_read_committed else state.high_watermark
+        locked, reason = (locks.locked, locks.reason) if isinstance(locks, m.LocksCounted) else (None, None)
         entry = account.describe_queue(key, log, locked, self.system.unskewed_now_ms())
+        attempts = settings.count_lasting_attempts(m.FAILING_ATTEMPTS, m.FAILING_MS)
+        if failing := account.count_failing(attempts, entry.start):
+            entry = replace(entry, failing=failing, reason=reason)
         return replace(entry, progress=account.progress) if message.with_progress else entry

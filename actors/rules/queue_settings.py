@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Mapping
 
@@ -101,6 +102,11 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         grown = first * (OWN_LIMIT_GROWTH if self.has_own_limit else GROWTH) ** min(earlier_waits, 100)
         shortest = max(first, min(grown, most * LAST_SHARE))
         return round(shortest), min(round(2 * shortest), most)
+
+    def count_lasting_attempts(self, least: int, waited_ms: int) -> int:
+        """The failed deliveries, at least so many, after which a record's waits add up to this time."""
+        waits = itertools.accumulate(self.redelivery_delays_ms(count)[0] for count in range(1, self.delivery_limit))
+        return max(least, 1 + sum(1 for _ in itertools.takewhile(waited_ms.__gt__, waits)))
 
     def redelivery_delay_ms(self, deliveries: int, offset: int) -> int:
         """The wait of one record. Its offset chooses the jitter, so records that have failed together drift apart."""
