@@ -142,14 +142,19 @@ def test_a_group_that_was_not_watched_reports_its_loss_when_it_returns():
     assert story.missed == [80]
 
 
-def find_rebalancing(history, now_ms=0):
+def find_rebalancing(history, now_ms=0, reason=""):
     """In the history, +a means that the member a joins, and -a that it leaves. All have the same client id."""
-    causes, fields = {"+": "joined", "-": "left"}, {"group": "g", "client": "app", "host": "h"}
+    causes, fields = {"+": "joined", "-": "left"}, {"group": "g", "client": "app", "host": "h", "reason": reason}
     events = [
         Event(0, 1, "info", "", "", fields | {"cause": causes[sign], "member": member})
         for sign, member in history.split()
     ]
     return [finding.name for finding in find_rebalance_loops(events, now_ms)]
+
+
+def test_orderly_restarts_are_no_loop_unless_they_go_on_and_on():
+    histories = (" ".join(f"+{member} -{member}" for member in range(count)) for count in (9, 10))
+    assert [find_rebalancing(history, reason="the consumer was closed") for history in histories] == [[], ["g"]]
 
 
 def test_a_client_that_keeps_dropping_out_is_found_and_a_rolling_deploy_is_not():

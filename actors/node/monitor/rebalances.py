@@ -24,6 +24,11 @@ COUNTED_MAX = 10_000
 # A client's departures count for this time. The finding ends sooner, once the client has stayed for ``SETTLED_MS``.
 REBALANCES_MS, SETTLED_MS = 1_200_000, 420_000
 
+# The reasons of a member that was closed: by Logeion's client, by Java's, and by ``logeion run``. They name nothing.
+CLOSED = ("the consumer was closed", "the consumer is being closed", "its process has ended")
+# An operator may restart a program several times. So many such departures are a loop all the same.
+CLOSINGS = 10
+
 _TEXTS: dict[m.Cause, str] = {
     "joined": "{client} has joined",
     "left": "{client} has left",
@@ -72,6 +77,8 @@ def rebalance_fields(caused: m.RebalanceCaused) -> dict[str, int | str | list[in
 
 def without_client_reason(event: Event) -> Event:
     """The event without the client's own words."""
+    if event.fields["reason"] in CLOSED:
+        return event
     text = event.text.removesuffix(_format_reason(str(event.fields["reason"])))
     return replace(event, text=text, fields={**event.fields, "reason": ""})
 
@@ -117,7 +124,11 @@ def find_rebalance_loops(events: Iterable[Event], now_ms: int) -> Iterator[Findi
         elif cause in ("left", "expired", "late") and (member in returned[client] or not departures[client]):
             departures[client].append(event)
             returned[client].clear()
-    repeated = (found for found in departures.values() if len(found) >= ATTEMPTS)
+    repeated = (
+        found
+        for found in departures.values()
+        if len(found) >= CLOSINGS or sum(event.fields.get("reason") not in CLOSED for event in found) >= ATTEMPTS
+    )
     recent = sorted((found for found in repeated if now_ms - found[-1].at_ms < SETTLED_MS), key=len)
     for group, found in {str(found[0].fields["group"]): found for found in recent}.items():
         how_often = f"{len(found)} times in {format_age(now_ms - found[0].at_ms)}"
