@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from logeion.wire.letter_topics import CLIENT_PREFIX, QUEUE_PREFIX
 from logeion.wire.records import Record
 
 from ..partitioner import by_murmur2
@@ -16,7 +17,6 @@ from ..positions import TopicPartition
 
 Headers = list[tuple[str, bytes | None]]
 
-CLIENT_PREFIX, QUEUE_PREFIX = "logeion.dead-letter.", "__dlq.errors."
 ERROR_TEXT_MAX = 1000
 TOO_LARGE = "The record is too large for this topic."
 

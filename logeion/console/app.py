@@ -176,7 +176,7 @@ def _wrap_with_authorization(route: Route, guard: Guard, caller_of: Callable[[Re
             _authorize(route, guard, caller, request.headers)
             content = await _read_body(request, route.body_max) if route.method == "POST" else b""
             await wait_for_time_slice()
-            answer = await route.answer(Call(request.query_params, content, caller))
+            answer = await route.answer(Call(request.query_params, content, caller, "user-agent" in request.headers))
             if caller.user and isinstance(answer, Reply) and not isinstance(answer.content, bytes):
                 pieces = _stream_during_login(answer.content, partial(caller_of, request))
                 answer = msgspec.structs.replace(answer, content=pieces)

@@ -32,7 +32,8 @@ def send_http_request(
     """GETs this path from ``host:port``, or POSTs ``body`` as JSON. Uses no proxy. Raises OSError."""
     import http.client  # slow to load, and ``--help`` does not need it
 
-    headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {token}"} if token else {})
+    headers = {"content-type": "application/json", "user-agent": "logeion"}
+    headers |= {"authorization": f"Bearer {token}"} if token else {}
     method, data = ("GET", None) if body is None else ("POST", json.dumps(body))
     try:
         connection = (

@@ -70,6 +70,8 @@ def _label_state(row: Mapping[str, Any], reader: Reader) -> Iterator[Label]:
     activity = row.get("activity") or _BY_PROGRESS.get(progress, progress)
     states = QUEUE_STATES if reader == "queue" else GROUP_STATES
     state, cause = states.get(activity, (activity.replace("_", " "), ""))
+    if activity == "caught_up" and row.get("delayed"):
+        activity, state = "delayed", "waits to retry"
     if progress == "no_consumer" and standstill_ms:
         state = states["left_stuck"][0]
     if standstill_ms:

@@ -28,6 +28,8 @@ class Call(msgspec.Struct, frozen=True):
     parameters: Mapping[str, str] = {}
     content: bytes = b""
     caller: Caller = Caller()
+    # The commands of 0.6.0 send no ``User-Agent``.
+    has_agent: bool = True
 
     def parse_query[Shape](self, shape: type[Shape]) -> Shape:
         """The query's parameters as this Struct. Raises ``HttpError``."""

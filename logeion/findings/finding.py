@@ -10,7 +10,7 @@ from typing import Literal
 import msgspec
 
 Level = Literal["error", "warning"]
-Subject = Literal["cluster", "node", "topic", "group", "queue", "mirror", "client"]
+Subject = Literal["cluster", "node", "topic", "group", "queue", "mirror", "client", "program"]
 
 
 class Finding(msgspec.Struct, frozen=True, gc=False):
@@ -49,13 +49,13 @@ def findings_from_json(rows: Iterable[dict[str, object]]) -> list[Finding]:
 def sort_by_urgency(findings: Iterable[Finding]) -> list[Finding]:
     """Errors, then warnings. Within each, the quorum and the nodes come before all that depends on them.
 
-    Then come the losses that can still be prevented, by their time left, then topics, and readers by their records.
+    Then come the losses that can still be prevented, by their time left. Topics, programs and readers follow.
     """
 
     def rank(finding: Finding) -> tuple[bool, int, float, int, int, str]:
         cause = 0 if finding.kind in ("data_lost", "no_controller") else 1 if finding.subject == "node" else 2
         left_ms = math.inf if finding.time_left_ms is None else finding.time_left_ms
-        layer = {"topic": 0, "cluster": 1}.get(finding.subject, 2)
+        layer = {"topic": 0, "cluster": 1, "program": 2}.get(finding.subject, 3)
         return finding.level != "error", cause, left_ms, layer, -finding.records, finding.name
 
     return sorted(findings, key=rank)

@@ -74,6 +74,16 @@ KINDS: dict[str, Kind] = {
     "no_progress": Kind("A queue's workers finish no job.", ("QueueNoProgress",)),
     "jobs_die": Kind("A queue gives up at least a quarter of its jobs.", ("QueueJobsDie",)),
     "deleted_jobs": Kind("Retention or a trim has deleted undone jobs.", ("QueueMissedJobs",)),
+    "jobs_fail": Kind("Jobs of a queue keep failing; an error from ten jobs on."),
+    "dead_letters": Kind("Dead letters of the last hour are not redriven; an error from ten in a minute on."),
+    # The programs of ``logeion run``
+    "program_lost": Kind("A program's runner has stopped reporting; an error if no other host runs it."),
+    "program_failed": Kind("An instance of a program is given up."),
+    "program_crashes": Kind("An instance of a program keeps crashing."),
+    "handlers_fail": Kind("A program's handlers keep failing, or it waits for an outage to end."),
+    "records_given_up": Kind("A program skips records, or makes letters in a topic that the nodes do not know."),
+    "outbox_waits": Kind("An event has waited in an outbox for 30 seconds."),
+    "job_hangs": Kind("A queue's job runs far longer than any before it."),
     # Refused clients
     "refused_records": Kind("A topic keeps refusing a producer's records."),
     "denied": Kind("The ACLs keep denying a topic, group or transactional id to a client."),

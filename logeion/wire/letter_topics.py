@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 
 # A topic takes a queue's letters only if its name begins so, and if it has this setting (KIP-1191).
 DEAD_LETTER_PREFIX, TAKES_LETTERS = "dlq.", "errors.deadletterqueue.group.enable"
+# How the names of a letter's headers begin, if a client or a broker has written it.
+CLIENT_PREFIX, QUEUE_PREFIX = "logeion.dead-letter.", "__dlq.errors."
 # A letter is larger than its job, and is not compressed. A broker writes no letter above this size.
 LETTER_BYTES = 16 * 2**20
 LETTERS_KEPT_MS = 90 * 24 * 3600 * 1000

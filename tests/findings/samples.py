@@ -11,6 +11,7 @@ from logeion.actors.metadata.image import LOSS, BrokerChanged, ConfigChanged, Me
 from logeion.actors.node.findings import local
 from logeion.actors.node.findings.cluster_rules import find_cluster_problems
 from logeion.actors.node.findings.disk_trend import SAMPLE_S, DiskSample
+from logeion.actors.node.findings.failure_rules import parse_letter, report_failing_jobs, report_letters
 from logeion.actors.node.findings.refusal_rules import report_refusal
 from logeion.actors.node.findings.source import Viewer
 from logeion.actors.node.machine.figures import build_cluster_summary
@@ -22,11 +23,17 @@ from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.settings.config import Config
 from logeion.actors.tree.log_findings import find_log_problems
 from logeion.admin_api import refusals
-from logeion.admin_api.shapes import Event
+from logeion.admin_api.shapes import Event, ShownRecord
+from logeion.client.letters.headers import Death, iter_letter_forms
+from logeion.client.positions import TopicPartition
+from logeion.console.search import format_bytes_preview
 from logeion.findings.kinds import KINDS
 from logeion.findings.mutes import Mutes
 from logeion.wire import mirrors
 from logeion.wire.apis import DescribeTiersResponse
+from logeion.wire.reasons import Reason
+from logeion.wire.records import Record
+from tests.findings.programs import TROUBLES
 from tests.harness.metadata_records import broker_record, partition_record
 from tests.progress.stories import STORIES, play
 
@@ -107,6 +114,25 @@ def _judge_rebalances():
     return find_rebalance_loops([Event(0, 1, "info", "", "", move) for move in moves], 0)
 
 
+def build_letter(offset, group="billing"):
+    """A client's letter, as a search shows it."""
+    death = Death(group, "orders[0] offset 7: KeyError: 'vat'", "KeyError")
+    letter = next(iter_letter_forms(TopicPartition("orders", 0), Record(offset=7, value=b"x"), death))
+    headers = [(name, format_bytes_preview(value, 4096)) for name, value in letter.headers]
+    return ShownRecord(partition=0, offset=offset, timestamp=0, headers=headers)
+
+
+def _judge_letters():
+    return [
+        report_letters("dlq.billing", [parse_letter("dlq.billing", build_letter(0))], 0, is_cut=False, shows_error=True)
+    ]
+
+
+def _judge_failing_jobs():
+    entry = SimpleNamespace(failing=3, reason=Reason("OSError", "no `gateway`"))
+    return [report_failing_jobs("mailer", [entry], shows_error=True)]
+
+
 def _judge_refusal(kind):
     about = {"topic": "orders"} if kind in (refusals.RECORDS, refusals.DENIED, refusals.MISSING_TOPIC) else {}
     about = {"group": "g"} if kind in (refusals.COMMITS, refusals.MEMBER) else about
@@ -149,6 +175,8 @@ _JUDGES = {
     "cpu_short": lambda: judge_host(cpu=["node 1 is short of CPU"]),
     "open_to_all": lambda: judge_host(open_port=["node 1 admits everybody"]),
     "rebalancing": _judge_rebalances,
+    "dead_letters": _judge_letters,
+    "jobs_fail": _judge_failing_jobs,
 }
 _REFUSALS = {value for name, value in vars(refusals).items() if name.isupper() and value in tuple(KINDS)}
 
@@ -158,4 +186,6 @@ def make_findings(kind):
     """Findings among which one has this kind. A new kind needs a judge above, or a story."""
     if kind in _JUDGES:
         return list(_JUDGES[kind]())
+    if kind in TROUBLES:
+        return TROUBLES[kind]().judge()
     return _judge_refusal(kind) if kind in _REFUSALS else list(_judge_story(kind))

@@ -41,6 +41,7 @@ def look(findings, *mutes):
     monitor.chronicle.list_events.return_value = []
     monitor.offsets.query_nodes = mock.AsyncMock(return_value={1: m.LogsDescribed(logs=[], findings=findings)})
     monitor.offsets.gather_watched_group_offsets = mock.AsyncMock(return_value=Offsets())
+    monitor.offsets.gather_queue_entries = mock.AsyncMock(return_value=([], True))
     listing = FindingList(monitor, Config())
     route = FindingsApi(monitor, listing, UserRights(Config(), monitor.node_state, float)).routes[0]
 

@@ -64,7 +64,9 @@ class FindingsApi:
             return is_named and query.match.lower() in finding.name.lower()
 
         def make_row(finding: Finding) -> dict[str, object]:
-            return {**finding_to_json(finding), "may_mute": self._may_mute(viewer, finding.subject, finding.name)}
+            row = {**finding_to_json(finding), "may_mute": self._may_mute(viewer, finding.subject, finding.name)}
+            # A command of 0.6.0 fails at a subject that it does not know.
+            return row if call.has_agent or finding.subject != "program" else row | {"subject": "client"}
 
         muted = list(filter(is_wanted, listed.muted))
         rows = await map_in_time_slices(make_row, muted if query.muted else filter(is_wanted, listed.findings))
@@ -107,6 +109,8 @@ class FindingsApi:
     def _may_describe(self, viewer: Viewer, mute: Mute) -> bool:
         if mute.subject in RESOURCES:
             return self._may_cover(viewer, DESCRIBE, mute.subject, mute.name)
+        if mute.subject == "program" and _is_operator(viewer):
+            return True
         return viewer.may_see(mute.subject, mute.name)
 
     def _may_cover(self, viewer: Viewer, operation: Operation, subject: str, name: str) -> bool:

@@ -11,7 +11,9 @@ from logeion.findings.finding import Finding, sort_by_urgency
 from ...settings.config import Config
 from ..monitor.service import Monitor
 from .cluster import ClusterFindings
+from .failures import FailureFindings
 from .hosts import HostFindings
+from .programs import ProgramFindings
 from .readers import ReaderFindings
 from .refusals import RefusalFindings
 from .source import Found, Source, Viewer, read_mutes
@@ -35,14 +37,18 @@ class FindingList:
         self._of_servers: list[Source] = [HostFindings(monitor).find, self.cluster.find]
         self._verdicts: Source = readers.find_in_offsets
         self._refusals = RefusalFindings(monitor, readers.offsets)
+        self.programs: ProgramFindings = ProgramFindings(monitor, readers.offsets)
+        failures = FailureFindings(monitor)
         self._sources: list[Source] = [
             self._refusals.find_refusals,
             readers.find_in_events,
+            failures.find_letters,
+            failures.find_failing_jobs,
         ]
 
     async def list_findings(self, viewer: Viewer) -> Listed:
         """All findings."""
-        sources = (*self._of_servers, self._verdicts, *self._sources)
+        sources = (*self._of_servers, self._verdicts, *self._sources, self.programs.find)
         return await self._join_answers(viewer, await asyncio.gather(*(find(viewer) for find in sources)))
 
     async def list_server_findings(self, viewer: Viewer) -> Listed:
@@ -64,7 +70,7 @@ class FindingList:
             told = {(finding.kind, finding.name) for finding in findings}
             new = (finding for finding in answer.findings if (finding.kind, finding.name) not in told)
             findings += (finding for finding in new if viewer.may_see(finding.subject, finding.name))
-        findings = await self._refusals.add_causes(viewer, findings)
+        findings = await self._refusals.add_causes(viewer, await self.programs.add_causes(viewer, findings))
         listed, mutes = Listed([], [], all(answer.complete for answer in answers)), read_mutes(self._monitor)
         for finding in sort_by_urgency(findings):
             (listed.muted if mutes.covers(finding.subject, finding.name) else listed.findings).append(finding)

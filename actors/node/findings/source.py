@@ -6,12 +6,13 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from logeion.admin_api.access import Need
+from logeion.console.jobs import STATUS_PREFIX
 from logeion.findings.finding import Finding
 from logeion.findings.mutes import MUTE, Mutes
 from logeion.wire.acls import Operation, ResourceType
 
 from ...metadata.image import MetadataImage
-from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, GROUP, TOPIC, Permissions
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, GROUP, READ, TOPIC, Permissions
 from ..monitor.service import Monitor
 
 RESOURCES: dict[str, ResourceType] = {"topic": TOPIC, "group": GROUP, "queue": GROUP}
@@ -27,6 +28,8 @@ class Viewer(NamedTuple):
         """Every user sees the cluster and its nodes, as at the Kafka port."""
         if subject in RESOURCES:
             return self.rights.allows(DESCRIBE, RESOURCES[subject], name)
+        if subject == "program":
+            return self.rights.allows(READ, TOPIC, STATUS_PREFIX + name)
         return subject in ("cluster", "node") or self.rights.allows(DESCRIBE, CLUSTER)
 
     def may_all(self, image: MetadataImage, operation: Operation, kind: ResourceType, prefix: str = "") -> bool:

@@ -49,7 +49,7 @@ def build_application(node: NodeView, guard: Guard) -> Starlette:
     routes += QueuesApi(monitor, users, findings.describe_reader).routes
     routes += HistoryApi(monitor, users).routes
     routes += ProducersApi(monitor, users).routes
-    routes += JobsApi(monitor, users).routes
+    routes += JobsApi(node.findings.programs.reports, users).routes
     routes += MirrorsApi(monitor, users).routes
     routes += TransactionsApi(monitor, cluster.logs, late, users).routes
     routes += [*logins.routes, *AdminApi(monitor, users, schemas).routes]

@@ -24,7 +24,7 @@ from ... import messages as m
 from ...component import Component, handles
 from ...lanes.lane import Lane, LaneError
 from ...metadata.image import Key, PartitionChanged
-from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name
+from ...rules.offsets_topic import OFFSETS_TOPIC, group_index_socket_name, partition_for_group
 from ...rules.queues_topic import QUEUES_TOPIC, queue_store_socket_name
 from .lag_details import LagDetails
 from .offset_samples import Backlogs
@@ -104,6 +104,15 @@ class OffsetsGathering(Component):
             await asyncio.gather(*(self._add_committed_offsets(state, request, found) for state in partitions))
         )
         return found
+
+    async def fetch_group_positions(self, group: str) -> m.GroupPositions | None:
+        """The offsets of one group; None if it has none, or its index does not answer."""
+        if (topic := self._peers.image().topic(OFFSETS_TOPIC)) is None:
+            return None
+        state = topic.partitions[partition_for_group(group, len(topic.partitions))]
+        name, question = group_index_socket_name(state.topic_id, state.partition), m.ListPositions(only=group)
+        listed = await self._peers.try_request(state.leader, name, question, m.PositionsListed, POSITIONS_S)
+        return next((found for found in listed.groups if found.group == group), None) if listed else None
 
     async def gather_share_group_backlogs(self, *, members: bool = True) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""

@@ -9,12 +9,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from logeion.admin_api.shapes import Found
+from logeion.admin_api.shapes import Found, Search
 from logeion.wire.errors import InvalidRequestError, LogeionError
 
 from ... import messages as m
 from ...component import Component, handles
 from ...lanes.lane import Lane, LaneError
+from ...metadata.image import Topic
 from ...runtime.shell import Shell
 from ...storage.remote_view import RemoteReads
 from ..machine.state import NodeState
@@ -28,6 +29,8 @@ from .peers import Peers
 LEADER_S = 2.0
 # The searches that wait for the one thread.
 SEARCHES_MAX = 256
+# How long another node may take for a search.
+SEARCH_S = 2.0
 
 
 class Monitor(Component):
@@ -46,6 +49,7 @@ class Monitor(Component):
         self.history: History = History()
         self._log = EventLog(system.loop)
         self.chronicle: Chronicle = Chronicle(spec.node, system.now_ms, self._log.write)
+        self.started_ms: int = system.now_ms()
         self._system = system
         self._remote = RemoteReads(system, spec.run_dir)
         self._searches = 0
@@ -70,6 +74,15 @@ class Monitor(Component):
     @cached_property
     def _executor(self) -> Executor:
         return self._system.create_executor(1, "search")
+
+    async def search_log(self, topic: Topic, wanted: Search, since_ms: int | None) -> Found:
+        """Search a partition at its leader. Raises ``LaneError``."""
+        if (partition := topic.partitions.get(wanted.partition)) is None:
+            raise LaneError("the partition does not exist")
+        message = m.SearchLog(topic_id=topic.topic_id, search=wanted, time_ms=since_ms)
+        if partition.leader == self.peers.node:
+            return (await self.search_local_log(message)).found
+        return (await self.peers.request(partition.leader, m.MONITOR, message, m.LogSearched, SEARCH_S)).found
 
     async def search_local_log(self, message: m.SearchLog) -> m.LogSearched:
         """Search a log that this node leads. Raises ``LaneError``."""

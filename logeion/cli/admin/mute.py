@@ -25,7 +25,7 @@ _name = click.argument("name", default="")
 
 @click.group()
 def mute() -> None:
-    """Mute the findings and alerts of a group, queue, topic, node, mirror or client, for the whole cluster.
+    """Mute the findings and alerts of a group, queue, program, topic, node, mirror or client, for the whole cluster.
 
     These commands use the admin HTTP. `logeion cluster health` ignores mutes.
     """

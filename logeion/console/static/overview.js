@@ -105,7 +105,7 @@ const subjectOf = ({ subject, name }) => `${subject} ${name}`;
 
 function subjectLink({ title, subject, name }) {
   if (subject === "cluster" || subject === "client") return title;
-  return subject === "node" ? link(title, "nodes") : link(title, subject, { name });
+  return subject === "node" ? link(title, "nodes") : link(title, subject === "program" ? "job" : subject, { name });
 }
 
 /** The node's list of findings, and what it may lack. */
