@@ -20,7 +20,7 @@ from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_tim
 from logeion.progress.facts import Member
 from logeion.progress.findings import find_group_problems
 from logeion.progress.verdict import GroupVerdicts, History, Totals, Verdict, sum_progress
-from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
+from logeion.wire.receipts import is_receipt_group
 
 from ... import messages as m
 from ...lanes.lane import LaneError
@@ -133,8 +133,6 @@ class GroupsApi:
             entry.row = entry.row or _group_row(image, offsets, entry.group, rights)
             return entry.row
 
-        if not query.match:  # a redrive's group only marks the letters that were sent back
-            rows = [row for row in rows if not row.name.startswith(REDRIVE_PREFIX)]
         if query.topic:
             rows = [row for row in rows if query.topic in row.topics]
         if query.matches_state(*WORDS):
