@@ -32,6 +32,10 @@ class StoredRange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     rejected: bool = False
 
 
+# A record keeps failing from so many attempts on, if its waits between them add up to this time.
+FAILING_ATTEMPTS, FAILING_MS = 3, 20_000
+
+
 class QueueProgress(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How far a group has come in a partition. Each record below ``end`` is finished, unless ``ranges`` has it.
 
@@ -188,6 +192,9 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     withheld: int = 0
     # The part of ``waiting`` and ``locked`` that was postponed until a moment ago. ``oldest`` leaves it out.
     resumed: int = 0
+    # The unfinished records that keep failing, and the reason that one of them has.
+    failing: int = 0
+    reason: Reason | None = None
 
 
 class QueuesDescribed(Message, frozen=True, kw_only=True):
@@ -302,10 +309,11 @@ class CountLocks(Message, frozen=True, kw_only=True):
 
 
 class LocksCounted(Message, frozen=True, kw_only=True):
-    """Queue to QueueStore: the number of locked records, and whether new records wait for postponed ones."""
+    """Queue to QueueStore: the locked records, whether new ones wait for postponed ones, and ``QueueEntry.reason``."""
 
     locked: int
     is_full: bool = False
+    reason: Reason | None = None
 
 
 AnyQueueMessage = (

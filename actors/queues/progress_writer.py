@@ -113,7 +113,8 @@ class ProgressWriter(Component):
     def _count_locks(self, lane: Lane, request: int, message: m.CountLocks) -> m.LocksCounted:
         if (machine := self.machine) is None:
             return m.LocksCounted(locked=0)
-        return m.LocksCounted(locked=machine.locked.size, is_full=machine.awaits_postponed_records)
+        reason = machine.reasons.find_latest(m.FAILING_ATTEMPTS)
+        return m.LocksCounted(locked=machine.locked.size, is_full=machine.awaits_postponed_records, reason=reason)
 
     def call_when_stored(self, done: Callable[[bool], None], *, new_write: bool = False) -> None:
         """Call ``done(True)`` once all changes so far are durable, which may be now; or ``done(False)`` at a deadline.
