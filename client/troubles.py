@@ -21,14 +21,18 @@ from .errors import RetryLaterError
 # With these, a line of the progress pipe stays within its 512 bytes.
 NAME_MAX, GROUP_MAX, TEXT_MAX = 60, 100, 200
 GROUPS_MAX = 100
+# A postponed record counts as done if it is not postponed again within this time after its delay.
+POSTPONED_S = 10.0
 
-# Whether a handler of this process has ever succeeded.
+# Whether a handler of this process has succeeded since the last report.
 has_succeeded = False
 # The records that were given up at their first failure.
 given_up = 0
 # By group: the fields of its last error. The newest comes last.
 _errors: dict[str, dict[str, object]] = {}
 _waits: set[Wait] = set()
+# By group: one postponed record, since when it is, and until when it counts. One shows as much as all would.
+_postponed: dict[str, tuple[object, float, float]] = {}
 
 
 def note_error(group: str, error: BaseException | str, text: str | None = None, *, is_final: bool = False) -> None:
@@ -39,6 +43,22 @@ def note_error(group: str, error: BaseException | str, text: str | None = None, 
     given_up += is_final
     if _errors.pop(group, None) or len(_errors) < GROUPS_MAX:
         _errors[group] = _describe_error(group, error, text)
+
+
+def note_postponed(group: str, record: object, error: RetryLaterError) -> None:
+    """Notes a RetryLaterError. ``record`` is equal for each call of one record."""
+    note_error(group, error)
+    if group in _errors:
+        now = clock.now()
+        watched, since, until = _postponed.get(group, (record, now, now))
+        if until < now or watched == record:
+            _postponed[group] = record, now if until < now else since, now + error.after + POSTPONED_S
+
+
+def measure_postponement_s() -> int:
+    """The seconds for which a record has been postponed."""
+    now = clock.now()
+    return int(max((now - since for _, since, until in _postponed.copy().values() if now <= until), default=0))
 
 
 def note_job_end(group: str, is_done: bool, reason: Reason | None) -> None:
@@ -71,9 +91,11 @@ def _to_ascii(text: str, most: int = NAME_MAX) -> str:
 
 def format_state_lines() -> str:
     """The lines for the progress pipe. The last error is that of the longest outage, or else the newest."""
+    global has_succeeded
+    has_worked, has_succeeded = has_succeeded, False
     outages, errors = telemetry.OUTAGE_TIME.read_samples(), _errors.copy()
     group = max(reversed(errors), key=lambda group: outages.get((group,), 0), default=None)
-    return ("" if group is None else f"error {json.dumps(errors[group])}\n") + "works\n" * has_succeeded
+    return ("" if group is None else f"error {json.dumps(errors[group])}\n") + "works\n" * has_worked
 
 
 def report_crash() -> None:
@@ -112,6 +134,7 @@ def _forget_after_fork() -> None:
     has_succeeded, given_up = False, 0
     _errors.clear()
     _waits.clear()
+    _postponed.clear()
 
 
 if hasattr(os, "register_at_fork"):

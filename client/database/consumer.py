@@ -18,7 +18,7 @@ from typing import Any, Unpack, cast
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
 from logeion.wire.letter_topics import default_dead_letter_topic
 
-from .. import clock, crashes, telemetry
+from .. import clock, crashes, telemetry, troubles
 from ..arguments import with_argument_checks
 from ..blocking.batch_sends import with_its_sends
 from ..blocking.client import Client
@@ -384,12 +384,14 @@ class Member:
     def _set_aside(self, sql: Sql, record: StoredRecord, rejection: RejectError) -> bool:
         """Stores the record's letter, and then passes its offset. Returns False if the member must seek."""
         self._letters.store(record, rejection)
+        troubles.note_error(self._group, rejection, is_final=True)
         # At once, because a later record's failure would bring this one back, and with it a second letter.
         return self._apply_all_records(sql, [], {record.tp: record.offset + 1})
 
     def _postpone(self, record: StoredRecord, request: RetryLaterError) -> bool:
         """Pauses the record's partition before it. Returns False if the member must seek."""
         self._retry_at[record.tp] = clock.now() + max(request.after, POLL_S)
+        troubles.note_postponed(self._group, (record.tp, record.offset), request)
         if clock.now() >= self._warn_at:
             self._warn_at = clock.now() + WARN_EVERY_S
             log.warning(

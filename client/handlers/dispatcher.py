@@ -357,6 +357,7 @@ class Dispatcher:
             self._boxes.end_call(entry)
             if self._retrier is not None and self._later.must_end:  # ``run`` need not wait for its retries
                 self._retrier.rule.forget(entry)
+            troubles.note_postponed(self._group, (entry.window.tp, entry.offset), error)
             return self._later.add(entry, error)
         if is_cancelled := isinstance(error, asyncio.CancelledError):
             if entry in self._cancelled or self._error is not None:

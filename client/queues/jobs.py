@@ -184,6 +184,7 @@ class Job[K, V]:
     def _note_delay(self, cause: object) -> None:
         if isinstance(cause, RetryLaterError) and not self._ended:
             self._delay_s = cause.after
+            troubles.note_postponed(self._home.group, (self.topic, self.partition, self.offset), cause)
 
     def _acknowledge(self, outcome: int, reason: Reason | None = None) -> Receipt:
         home = self._home

@@ -118,6 +118,7 @@ class Instance:
     awaited: bool = False
     spoke_before: bool = False
     had_work_before: bool = False
+    was_in_outage: bool = False  # when its restart began; then failures are not the new release's fault
 
 
 @dataclass
@@ -344,6 +345,7 @@ class RunnerMachine:
                 self._rollout = None
             elif (instance := self.instances.get(rollout.left.pop(0))) is not None:
                 rollout.begun.append(instance.number)
+                instance.was_in_outage = instance.outcomes.has_stopped_working(now)
                 instance.exits, instance.due = self._new_restart_tracker(), -math.inf
                 if instance.incarnation:
                     self._request_stop(instance, now)
@@ -353,7 +355,7 @@ class RunnerMachine:
     def _has_passed_trial(self, instance: Instance, now: float) -> bool:
         """Whether the restart may go on after this instance. Gives the restart up if all its handlers fail."""
         outcomes = instance.outcomes
-        if instance.state != "running" or outcomes.has_succeeded:
+        if instance.state != "running" or outcomes.has_succeeded or instance.was_in_outage:
             return instance.state == "running"
         if outcomes.error is None or outcomes.first_error_at is None:
             return not instance.had_work_before or now - instance.since >= TRIAL_S

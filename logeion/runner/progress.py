@@ -20,6 +20,8 @@ from logeion.console.jobs import Figures, ProgramError, sum_process_metrics
 DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
 _LINE = re.compile(rb"(?:alive(?: (\d{1,12}(?:\.\d+)?)(?: (.*))?)?|(done)(?: (.*))?)\r?")
+# Handlers that have only failed for this long are in an outage.
+ONLY_FAILURES_S = 5.0
 _FIGURES = re.compile(rb"figures (\d+) (.*)")
 _ERROR = re.compile(rb"(error|crash) (.*)")
 # The time after which the rates and the lag of a silent process no longer count.
@@ -59,7 +61,7 @@ class Outcomes:
     """How the handlers of one start have done."""
 
     def __init__(self) -> None:
-        self.has_succeeded: bool = False
+        self.succeeded_at: float | None = None
         self.failures: int = 0
         self.has_outage: bool = False
         self.first_error_at: float | None = None
@@ -69,6 +71,16 @@ class Outcomes:
         self.failed_at: float = -math.inf
 
     @property
+    def has_succeeded(self) -> bool:
+        """Whether any call has."""
+        return self.succeeded_at is not None
+
+    def has_stopped_working(self, now: float) -> bool:
+        """Whether the handlers have worked, and now only fail. The same code does both, so that is an outage."""
+        is_failing = now - self.failed_at < 2 * ONLY_FAILURES_S
+        return is_failing and self.succeeded_at is not None and self.failed_at - self.succeeded_at >= ONLY_FAILURES_S
+
+    @property
     def has_had_work(self) -> bool:
         """Whether a handler has ended, in any way."""
         return self.has_succeeded or self.error is not None
@@ -76,7 +88,7 @@ class Outcomes:
     def on_progress_lines(self, lines: list[bytes], now: float) -> None:
         """Take in these lines."""
         for line in lines:
-            self.has_succeeded |= line == b"works"
+            self.succeeded_at = now if line == b"works" else self.succeeded_at
             with contextlib.suppress(msgspec.DecodeError, UnicodeError):
                 if found := _FIGURES.fullmatch(line):
                     told = msgspec.json.decode(found[2], type=Figures)

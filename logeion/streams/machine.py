@@ -70,6 +70,8 @@ class Wait(NamedTuple):
     since_ms: int
     for_ms: float
     text: str
+    place: tuple[TopicPartition, int]
+    error: RetryLaterError
 
 
 class _MustWaitError(Exception):
@@ -420,7 +422,7 @@ class Machine:
             if self._to_end:
                 hint = 'run the processor again later: with until="end" it does not wait'
                 raise ProcessingError(*where, raw.offset, text, hint) from error
-            self.wait = Wait(self._draft.wall_ms, error.after * 1000, text)
+            self.wait = Wait(self._draft.wall_ms, error.after * 1000, text, (where, raw.offset), error)
             raise _MustWaitError
         if action == "stop":
             raise ProcessingError(*where, raw.offset, text) from error

@@ -6,7 +6,9 @@ import logging
 import math
 from datetime import UTC, datetime, timedelta
 
-from .machine import Counts, Machine
+from logeion.client import troubles
+
+from .machine import Counts, Machine, Wait
 from .processor import Processor
 
 log: logging.Logger = logging.getLogger("logeion.streams")
@@ -59,13 +61,18 @@ class Notices:
         self._laggards: set[str] = set()
         self._next_s: dict[str, float] = {}  # by advice
         self._next_wait_s = -math.inf
+        self._waits: list[Wait] = []
 
     def log_waits(self, processor: Processor, machines: list[Machine], now_s: float) -> None:
-        """Tells of a task that waits after a RetryLaterError, at most once a minute."""
-        for machine in machines:
-            if machine.wait is not None and now_s >= self._next_wait_s:
+        """Tells the runner of each wait after a RetryLaterError, and the log at most once a minute."""
+        waits = [machine.wait for machine in machines if machine.wait is not None]
+        for wait in waits:
+            if wait not in self._waits:
+                troubles.note_postponed(processor.name, wait.place, wait.error)
+            if now_s >= self._next_wait_s:
                 self._next_wait_s = now_s + WAIT_WARNING_S
-                log.warning("%r waits for %g s at %s", processor, machine.wait.for_ms / 1000, machine.wait.text)
+                log.warning("%r waits for %g s at %s", processor, wait.for_ms / 1000, wait.text)
+        self._waits = waits
 
     def log_commit_warnings(
         self, processor: Processor, machine: Machine, counts: Counts, now_s: float, *, has_letters: bool = True

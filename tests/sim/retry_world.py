@@ -141,7 +141,7 @@ class Member:
             await self.consumer.run(self.handle, concurrency=self.world.concurrency)
 
     def kill(self) -> None:
-        self.is_killed, self.line.cut_until = True, clock.now() + 2 * END_S
+        self.is_killed, self.line.cut_until = True, clock.now() + 4 * END_S
         self.task.cancel()
 
     async def handle(self, record: Any) -> None:
@@ -411,7 +411,8 @@ class RetryWorld(World):
 
     async def finish(self) -> None:
         """Other keys have records until the earlier records are settled, and then until their own are."""
-        self.calm, until, earlier = True, clock.now() + END_S, list(self.truths.values())
+        work_s = len(self.truths) * self.call_s / self.concurrency
+        self.calm, until, earlier = True, clock.now() + END_S + 2 * work_s, list(self.truths.values())
         for truths in (earlier, self.truths.values()):
             while (left := [truth.place for truth in truths if not truth.is_settled]) and not self.violations:
                 self.write(3 if truths is earlier else 0)

@@ -105,12 +105,17 @@ class Shop(Workload):
         until(self._is_settled, PATIENCE_S, self.runner.log_tail, pause_s=0.2)
         self.deploys_s.append(time.monotonic() - start)
 
+    def _has_noticed_outage(self) -> bool:
+        return all(instance.waits_for_outage for instance in self.runner.status().instances)
+
     def outage_with_deploy(self, name: str, how: str, providers: range) -> None:
         """``how`` is "down" or "later". A slow deploy makes the outage, and so the run, longer."""
         self._let_pass(CALM)
         start, files = time.monotonic(), [self.runner.folder / f"{how}-{provider}" for provider in providers]
         for file in files:
             file.touch()
+        if len(providers) == PROVIDERS:  # else `program restart` would blame the release
+            until(self._has_noticed_outage, PATIENCE_S, self.runner.log_tail, pause_s=0.5)
         self.deploy()
         self._let_pass(OUTAGE, start)
         for file in files:
@@ -171,7 +176,7 @@ def run(folder: Path, minutes: float, seed: int) -> dict[str, Any]:
                 shop.deploy,
                 partial(shop.outage_with_deploy, "all providers fail", "down", range(PROVIDERS)),
                 partial(shop.outage_with_deploy, "one provider fails", "down", range(1)),
-                partial(shop.outage_with_deploy, "one provider is put off", "later", range(1, 2)),
+                partial(shop.outage_with_deploy, "one provider is postponed", "later", range(1, 2)),
             ]
             result: dict[str, Any] = soak(shop, faults)
     return result | {"seed": seed, "minutes": minutes}

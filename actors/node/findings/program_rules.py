@@ -138,8 +138,8 @@ def _find_outage(runner: RunnerStatus, recent: Sequence[Figures]) -> Iterator[Pr
     if outage_s < OUTAGE_S or is_waiting_as_asked(runner):
         return
     if runner.error and runner.error.later_s is not None:
-        detail = f"On {runner.host}, a handler has put a record off for {format_age(1000 * outage_s)}.{{}}"
-        yield Problem("handlers_fail", "warning", "keeps putting records off", detail, runner, "error")
+        detail = f"On {runner.host}, a handler has postponed a record for {format_age(1000 * outage_s)}.{{}}"
+        yield Problem("handlers_fail", "warning", "keeps postponing records", detail, runner, "error")
     else:
         detail = f"On {runner.host}, it has retried for {format_age(1000 * outage_s)}.{{}} "
         detail += "If that is an outage, the program goes on afterwards, and needs no restart."
