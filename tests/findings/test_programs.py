@@ -188,6 +188,18 @@ def test_a_restart_goes_on_after_a_success_or_without_records():
         assert (status.restarting, status.restart_error) == (False, "") and status.instances[1].pid != 102
 
 
+@pytest.mark.parametrize("is_total", [True, False])
+def test_a_restart_goes_on_only_if_the_old_release_has_stopped_working_too(is_total):
+    program = Program(instances=2)
+    program.say("works")
+    program.live(8, DOWN, failed=9)
+    if not is_total:
+        program.say("works")
+    program.machine.on_operator_commands([Restart("web1", "one", 1)])
+    status = program.live(25, DOWN, failed=9).machine.build_status()
+    assert (status.restarting, not status.restart_error, status.instances[1].pid != 102) == (False, is_total, is_total)
+
+
 def test_the_status_topic_gets_no_text_of_an_error():
     status = TROUBLES["handlers_fail"]().crash(error=DOWN).machine.build_status()
     public = status.without_error_texts()

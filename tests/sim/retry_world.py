@@ -431,8 +431,9 @@ class RetryWorld(World):
 def run_seed(seed: int) -> None:
     """Raises Violated."""
     window, step = WINDOWS[seed % len(WINDOWS)]
+    probes = mailboxes.WINDOW_BITS * mailboxes.PROBE_SHARE  # a small window has as much room for them as a real one
     with (
-        mock.patch.multiple(mailboxes, WINDOW_BITS=window, STEP_RECORDS=step),
+        mock.patch.multiple(mailboxes, WINDOW_BITS=window, STEP_RECORDS=step, PROBE_SHARE=probes / window),
         mock.patch.object(consumer_world, "DeadLetters", Letters),
     ):
         consumer_world.run_seed(seed, RetryWorld)

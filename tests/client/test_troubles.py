@@ -1,0 +1,39 @@
+"""What a process tells its runner of postponed records and of successes."""
+
+from __future__ import annotations
+
+import pytest
+
+from logeion.client import clock, instance, troubles
+from logeion.client.errors import RetryLaterError
+from tests.client.test_run_retries import Service
+from tests.client.test_run_rules import Broker, on_a_fake_clock, pass_time, running
+
+
+@pytest.fixture(autouse=True)
+def under_a_runner(monkeypatch):
+    monkeypatch.setattr(instance, "name", lambda: "billing.web1.0")
+    troubles._forget_after_fork()
+    yield
+    troubles._forget_after_fork()
+
+
+@on_a_fake_clock
+async def test_a_record_that_stays_postponed_is_reported_with_its_reason_until_it_is_done():
+    broker, service = Broker(), Service(lambda record: record.offset < 3 and RetryLaterError("no provider", after=2))
+    broker.add("abcd")
+    async with running(broker.consume(safe=False), service):
+        await pass_time(60)
+        assert troubles.measure_postponement_s() in (59, 60)
+        assert troubles.format_state_lines().endswith('"text": "no provider", "later_s": 2}\nworks\n')
+        assert "works" not in troubles.format_state_lines()
+        service.fails = lambda _: False
+        await pass_time(2 + troubles.POSTPONED_S)
+        assert troubles.measure_postponement_s() == 0
+
+
+def test_records_that_are_postponed_once_each_are_no_long_wait(monkeypatch):
+    for second in range(300):
+        monkeypatch.setattr(clock, "now", lambda second=second: second)
+        troubles.note_postponed("mailer", second, RetryLaterError("429", after=5))
+        assert troubles.measure_postponement_s() <= 5 + troubles.POSTPONED_S
