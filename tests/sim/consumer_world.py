@@ -6,7 +6,8 @@ pause, and commits that must be retried. The judge allows no skipped record, no 
 that goes back, no record of a paused partition, no late read, and no warning.
 
 In some seeds members lose the network, or the coordinator stands still, for longer than a session. No member may get a
-record once the coordinator has removed it. Only a lost network excuses repeats and refused commits.
+record once the coordinator has removed it. Only a lost network excuses refused commits. It also excuses repeats, as
+does a standstill that outlasts the commit of a revocation.
 
 In a third of the seeds the programs send records, which may be slow or refused (outputs.py), and they begin new loops
 after errors and breaks. A record is then finished only once its outputs are stored, or their failures are handled. A
@@ -374,8 +375,10 @@ class Program:
                 self.world.add_work(places_of(earlier), await self.send(places_of(earlier)))
                 # A close by another task waits for earlier commits. The coordinator refuses one after the leave.
                 too_late = [UnknownMemberIdError] if self.consumer.closing.begun and self.network.left else []
+                # A commit that has waited too long for a send takes no record back, so the program keeps its batch.
+                stalled = [DeadlineError] if self.outputs else []
                 with contextlib.suppress(
-                    IllegalGenerationError, RebalanceInProgressError, *too_late, *self.world.refusals
+                    IllegalGenerationError, RebalanceInProgressError, *too_late, *stalled, *self.world.refusals
                 ):
                     await self.commit(earlier.commit)
                     if self.revocations == then and not self.consumer.closing.begun:
@@ -554,6 +557,10 @@ class World(logging.Handler):
         if self.trouble and re.search("is now a dead letter|have become dead letters", record.getMessage()):
             return
         if self.sends and re.search(SEND_WARNINGS, record.getMessage()):
+            return
+        if clock.now() < self.coordinator.down_until and "will be read again" in record.getMessage():
+            ends = {tp.partition: end for tp, end in self.log.committed.items()}
+            self.finished = {place for place in self.finished if place[1] < ends.get(place[0], 0)}
             return
         if self.trouble not in WARNINGS or not re.search(WARNINGS[self.trouble], record.getMessage()):
             self.violated(f"a warning: {record.getMessage()}")
