@@ -12,6 +12,7 @@ import math
 import shlex
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Unpack, cast
 
@@ -149,6 +150,9 @@ class Member:
         if settings.get("until") != "end":
             self._verdicts += (RetryLaterError,)
         self._retry_at: dict[TopicPartition, float] = {}  # of the partitions that are paused for a RetryLaterError
+        # After a wait, this many of a partition's records each end their transaction. Else a batch that exceeds a
+        # provider's quota would use it up, and be rolled back, for ever.
+        self._single_calls: Counter[TopicPartition] = Counter()
         self._warn_at = -math.inf
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
@@ -353,9 +357,11 @@ class Member:
     def _apply_all_records(self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]) -> bool:
         """Applies all records, and stores ``ends``. Returns False if the member must seek.
 
-        If a record fails, commits those before it, and names it in the error.
+        If a record fails, commits those before it, and names it in the error. Any of those may be postponed only now,
+        so each transaction leaves out the partitions that wait.
         """
-        while True:
+        while ends := {tp: end for tp, end in ends.items() if tp not in self._retry_at}:
+            records = [its for its in records if its.tp not in self._retry_at]
             try:
                 left = self._apply_in_transaction(sql, records, ends)
             except TransactionEndedError, HandlerNotRunError:
@@ -365,10 +371,11 @@ class Member:
                     self._on_apply_failed(sql, records, error)
                     raise
                 earlier, record, records = records[:index], records[index], records[index + 1 :]
-                if earlier and not self._apply_all_records(sql, earlier, {its.tp: its.offset + 1 for its in earlier}):
+                if not self._apply_all_records(sql, earlier, {its.tp: its.offset + 1 for its in earlier}):
                     return False
+                if record.tp in self._retry_at:
+                    continue
                 if isinstance(error, RetryLaterError):
-                    records, ends = [its for its in records if its.tp != record.tp], ends | {record.tp: record.offset}
                     may_go_on = self._postpone(record, error)
                 else:
                     may_go_on = self._set_aside(sql, record, error)
@@ -380,6 +387,7 @@ class Member:
             if not left:
                 return left is not None
             records = left
+        return True
 
     def _set_aside(self, sql: Sql, record: StoredRecord, rejection: RejectError) -> bool:
         """Stores the record's letter, and then passes its offset. Returns False if the member must seek."""
@@ -390,6 +398,7 @@ class Member:
     def _postpone(self, record: StoredRecord, request: RetryLaterError) -> bool:
         """Pauses the record's partition before it. Returns False if the member must seek."""
         self._retry_at[record.tp] = clock.now() + max(request.after, POLL_S)
+        self._single_calls[record.tp] = self._most
         if clock.now() >= self._warn_at:
             self._warn_at = clock.now() + WARN_EVERY_S
             log.warning(
@@ -418,7 +427,7 @@ class Member:
         for record in records[:bad]:
             if not self._apply_all_records(sql, [record], {record.tp: record.offset + 1}):
                 return
-        if bad is not None:
+        if bad is not None and records[bad].tp not in self._retry_at:  # else the hint would skip a postponed record
             error.add_note(note := self._format_skip_hint(*records[bad].tp, records[bad].offset))
             log.error("%s", note)
 
@@ -442,7 +451,7 @@ class Member:
     def _apply_in_transaction(
         self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]
     ) -> list[StoredRecord] | None:
-        """Runs one transaction, and returns the records that it had no time for. None: the member must seek."""
+        """Runs one transaction, and returns the records that it has left for the next. None: the member must seek."""
         self._handling, self._may_blame_record = None, False
         ids = self._fetch_topic_ids(list(ends))
         left: list[StoredRecord] = []
@@ -461,9 +470,10 @@ class Member:
             applied = {tp: Applied(sql, self._group, tp) for tp in ends}
             published_ms: dict[TopicPartition, int] = {}
             repeats: dict[TopicPartition, list[int]] = {}
+            must_commit = False
             with with_its_sends(), sql.guard_open_transaction():
                 for index, fetched in enumerate(records):
-                    if sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index):
+                    if must_commit or (sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index)):
                         left = records[index:]
                         ends = ends | {later.tp: later.offset for later in reversed(left)}
                         break
@@ -478,6 +488,8 @@ class Member:
                     self._handling, self._may_blame_record = index, True
                     self._call_handler(record, sql.connection)
                     self._handling = None
+                    if must_commit := self._single_calls[tp] > 0:
+                        self._single_calls[tp] -= 1
             has_handled, self._may_blame_record = self._may_blame_record, False
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
             for tp, end in ends.items():

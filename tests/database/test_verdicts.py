@@ -131,3 +131,42 @@ def test_neither_a_stop_nor_a_run_to_the_end_waits_for_later(db, consume, send):
     member.stop()
     assert isinstance(consume(handler, until="end").exception(60), logeion.RetryLaterError)
     assert (db.done(), next_offsets(db)) == (["0"], [1])
+
+
+@pytest.mark.parametrize("ending", [logeion.RetryLaterError(after=3600), logeion.RejectError(), ValueError()], ids=repr)
+def test_no_offset_passes_a_record_that_is_postponed_only_when_it_is_applied_again(db, consume, send, ending):
+    def handler(record, connection):
+        calls.append(record.value)
+        note(record, connection)
+        if record.value == b"3":
+            raise ending
+        if calls.count(b"1") == 2 and record.value == b"1":
+            raise logeion.RetryLaterError(after=3600)
+
+    calls = []
+    send("0", "1", "2", "3", "4")
+    member = consume(handler)
+    if isinstance(ending, ValueError):
+        assert not hasattr(member.exception(60), "__notes__")  # its statement would skip the postponed record too
+    else:
+        until(db.done, 60)
+        member.stop()
+    assert (db.done(), next_offsets(db)) == (["0"], [1])
+
+
+def test_a_rate_limit_below_the_size_of_a_batch_lets_all_records_through(db, consume, send):
+    def handler(record, connection):
+        nonlocal quota, refill_at
+        if not quota and time.monotonic() >= (refill_at := refill_at or time.monotonic() + 0.05):
+            quota, refill_at = 3, None
+        if not quota:
+            raise logeion.RetryLaterError(after=0.05)
+        quota -= 1
+        note(record, connection)
+
+    quota, refill_at = 3, None
+    send(*"0123456789")
+    member = consume(handler)
+    until(lambda: next_offsets(db) == [10], 60)
+    member.stop()
+    assert db.done() == list("0123456789")
