@@ -407,7 +407,8 @@ class Machine:
             raise error
         action, dead_letters = policy or (self._processor.policy, self._processor.dead_letters)
         exception = type(error).__name__
-        if isinstance(error, RejectError):
+        # In a processor that reads its own letters, each letter would make the next.
+        if isinstance(error, RejectError) and self._processor.letters_topic not in self._processor.sources:
             action, dead_letters = "dead-letter", self._processor.letters_topic
             exception = "" if str(error) else exception  # a reason that the handler gave, as in a group's letter
         if isinstance(error, DecodeError) and error.raw is raw:

@@ -64,6 +64,20 @@ def test_a_rejected_record_or_timer_leaves_only_a_letter(on_error: str) -> None:
     assert (driver.table(till.totals), driver.counts.failed) == ({"a": 12}, 2)
 
 
+def test_a_reader_of_its_own_letters_makes_no_further_ones() -> None:
+    processor, letters, calls = Processor("p"), Topic("dlq.p"), []
+
+    @processor.on(letters)
+    def reject(record: Record[bytes, bytes], task: Task) -> None:
+        calls.append(record.offset)
+        if len(calls) < 10:
+            raise RejectError
+
+    with pytest.raises(streams.ProcessingError):
+        Driver(processor).send(letters, b"letter")
+    assert calls == [0]
+
+
 @with_each_policy
 @pytest.mark.parametrize(("failing", "before"), [(-2, [1]), ("timer", [1, -1])])
 def test_after_later_the_task_waits_and_repeats_the_call(
