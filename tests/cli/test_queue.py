@@ -95,7 +95,9 @@ def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) ->
     assert as_json(bootstrap, "queue", "reset", name, "-t", name, "--to-offset", "1", "--yes")["done"]
     with client.queue(name, group=name, safe=False) as queue:
         assert next_job(queue).value == b"b"
-    assert "has no new dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
+    # With safe=False nobody has named a topic for the letters, and only Logeion has a default.
+    said = "has no new dead letters" if ON_LOGEION else "keeps no dead letters"
+    assert said in logeion(bootstrap, "queue", "redrive", name).stderr
 
 
 @pytest.mark.parametrize("copies", [True, False])
