@@ -111,6 +111,18 @@ def test_a_worker_that_may_only_read_needs_no_setup(client, caplog, options):
     assert "may not" not in caplog.text
 
 
+def test_a_worker_that_may_only_read_postpones_a_job_beyond_its_attempts(client):
+    name = jobs(client, [b"job"], {"share.delivery.count.limit": "2"})
+    only_read = [Acl("*", "read", "group", name), Acl("*", "read", "topic", name)]
+    client.admin.create_acls([*only_read, Acl("*", "all", "topic", f"dlq.{name}", deny=True)])
+    with client.queue(name, group=name) as queue:
+        for after in (0, 0, 0, 3600):
+            job = next_job(queue)
+            assert job.delivery_count == 1
+            job.release(logeion.RetryLaterError(after=after)).result(PATIENCE_S)
+    assert [(row.delayed, row.dead) for row in client.admin.queue_backlog(name).values()] == [(1, 0)]
+
+
 @pytest.mark.parametrize("asks_for_copies", [False, True])
 def test_a_letter_shows_no_job_to_those_who_may_not_read_it(guarded, client, capsys, asks_for_copies):
     name = jobs(client, [b"secret"], {COPY: "true"} if asks_for_copies else None)

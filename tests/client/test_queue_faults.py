@@ -54,3 +54,16 @@ def test_a_worker_follows_the_leaders_when_a_node_dies(logeion_cluster: Cluster)
             return lags(client, name) == {0}
 
         until(finished, PATIENCE_S)
+
+
+def test_a_postponed_job_keeps_its_delay_and_its_attempt_when_its_leader_dies(logeion_cluster: Cluster) -> None:
+    with logeion.connect(logeion_cluster.bootstrap) as client:
+        name = jobs(client, [b"in an hour", b"soon"], replication_factor=3)
+        queue = client.queue(name, group=name)
+        for after in (3600, 2):
+            next_job(queue).release(logeion.RetryLaterError(after=after)).result(PATIENCE_S)
+        logeion_cluster.kill(logeion_cluster.leader(name, 0))
+        job = next_job(queue)
+        assert (job.value, job.delivery_count) == (b"soon", 1)
+        job.accept().result(PATIENCE_S)
+        until(lambda: [row.delayed for row in client.admin.queue_backlog(name).values()] == [1], PATIENCE_S)

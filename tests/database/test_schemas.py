@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -10,6 +13,7 @@ from decimal import Decimal
 
 import msgspec
 import pytest
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 import logeion
@@ -19,10 +23,12 @@ from logeion.client.database.envelope import pack_envelope
 from logeion.database import run_consumer, run_relay, save_event
 from tests.client.fronts import HANG_UP, SILENT, front_of
 from tests.client.test_subjects import PAID, PAYMENT, Line, Payment
-from tests.database.conftest import on_all
+from tests.database.conftest import on, on_all
+from tests.database.test_adapters import django_settings
 from tests.harness.polling import until
 from tests.harness.protos import message_class
 from tests.harness.registry import Rest
+from tests.harness.tools import ROOT
 
 pytestmark = pytest.mark.second_tier
 PROTOS = {
@@ -106,6 +112,43 @@ def test_a_session_saves_an_event_and_run_consumer_gets_its_class_and_headers(sh
     run_relay(client, engine, until="end")
     run_consumer(client, engine, topic, group=topic.name, handler=lambda its, _: seen.append(its), until="end")
     assert [(its.key, its.value, its.headers[0]) for its in seen] == [("ada", Line(3), ("trace", b"1"))]
+
+
+@on("postgresql")
+def test_an_async_session_saves_an_event(shop):
+    async def save():
+        engine = create_async_engine(shop.db.url.replace(":", "+asyncpg:", 1))
+        async with AsyncSession(engine) as session, session.begin():
+            await session.run_sync(save_event, topic, Line(3), "ada")
+        await engine.dispose()
+
+    topic = shop.lines()
+    asyncio.run(save())
+    run_relay(shop.connect(), shop.db, until="end")
+    assert shop.read(topic) == [("ada", Line(3))]
+
+
+DJANGO = """
+import json, sys, django, logeion
+from django.conf import settings
+from django.db import connection, transaction
+from logeion.database import run_relay, save_event
+from tests.client.test_subjects import Line
+settings.configure(DATABASES={"default": json.loads(sys.argv[1])})
+django.setup()
+with transaction.atomic():
+    save_event(connection, logeion.Topic(sys.argv[3], key=str, value=Line, codec="avro"), Line(3), "ada")
+with logeion.connect(sys.argv[2]) as client:
+    run_relay(client, connection, until="end")
+"""
+
+
+@on("postgresql")
+def test_django_saves_and_publishes_an_event(shop, kind):
+    topic, settings = shop.lines(), json.dumps(django_settings(shop.db, kind))
+    command = [sys.executable, "-c", DJANGO, settings, shop.node.bootstrap, topic.name]
+    subprocess.run(command, cwd=ROOT, check=True, timeout=200)
+    assert shop.read(topic) == [("ada", Line(3))]
 
 
 @pytest.mark.parametrize(
