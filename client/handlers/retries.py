@@ -63,9 +63,8 @@ class Retries:
         self._due: list[tuple[float, int, Entry]] = []  # a heap
         self._records = 0  # how many first calls have ended
         self._recent: OrderedDict[Entry, int] = OrderedDict()  # failing, or letters; with their places in that count
-        self._letter_keys: deque[tuple[Window, bytes | int]] = deque(
-            maxlen=FEW
-        )  # one for each letter, until it succeeds
+        # The key of each of the last letters, until that key succeeds.
+        self._letter_keys: deque[tuple[Window, bytes | int]] = deque(maxlen=FEW)
         self._working_keys: set[object] = set()  # those that have succeeded while ``_letter_keys`` is full
         self._success_began = self._success_ended = self._new_failure_began = self._paced_at = -math.inf
         self._is_recovering = False  # the last paced retry has succeeded
