@@ -26,12 +26,14 @@ async def wait_for_time_slice() -> None:
         await asyncio.sleep(0)
 
 
-async def map_in_time_slices[Item, Result](make: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+async def map_in_time_slices[Item, Result](
+    make: Callable[[Item], Result], items: Iterable[Item], piece: int = PIECE
+) -> list[Result]:
     """``make`` of each item, piece by piece. The items are listed first, so their container may change meanwhile."""
     listed, results = list(items), list[Result]()
-    for at in range(0, len(listed), PIECE):
+    for at in range(0, len(listed), piece):
         await wait_for_time_slice()
-        results += map(make, listed[at : at + PIECE])
+        results += map(make, listed[at : at + piece])
     return results
 
 

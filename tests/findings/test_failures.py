@@ -1,18 +1,25 @@
 """Dead letters and failing jobs, which are findings without a runner."""
 
+import asyncio
+from unittest import mock
+
 import pytest
 
 import logeion
 from logeion.actors.messages import FAILING_ATTEMPTS, FAILING_MS
+from logeion.actors.metadata.image import ConfigChanged
 from logeion.actors.node.findings.failure_rules import parse_letter, report_letters
+from logeion.actors.node.findings.failures import FailureFindings
+from logeion.actors.node.findings.source import Viewer
 from logeion.actors.rules.queue_settings import QueueSettings
 from logeion.admin_api.shapes import ShownRecord
 from logeion.admin_api.steering import Tree
 from logeion.cli.actors.top_lines import Top
 from logeion.console.labels import format_labels
 from logeion.console.search import format_bytes_preview
+from logeion.wire.copies import MARK
 from tests.console.users import WITHIN_S, with_users
-from tests.findings.samples import build_letter
+from tests.findings.samples import build_image, build_letter
 from tests.harness.polling import until
 from tests.steering.test_top import OVERVIEW
 
@@ -34,6 +41,15 @@ def test_only_a_letter_counts_and_one_without_a_known_group_is_a_finding_of_its_
     plain = ShownRecord(partition=0, offset=0, timestamp=0, headers=[("a", format_bytes_preview(b"b", 9))])
     assert parse_letter("dlq.x", plain) is None
     assert parse_letter("dlq.x", build_letter(0, group=None))[:2] == ("topic", "dlq.x")
+
+
+def test_the_letters_that_a_mirror_copies_are_no_finding():
+    monitor, copied = mock.AsyncMock(), ConfigChanged(resource="topic", name="dlq.theirs", key=MARK, value="east")
+    monitor.node_state.image, monitor.peers.system.now_ms = build_image(copied, topics=["dlq.theirs", "dlq.ours"]), int
+    monitor.search_log.return_value = mock.Mock(records=[build_letter(0)], low=0, high=0)
+    monitor.offsets.fetch_group_positions.return_value = None
+    [finding] = asyncio.run(FailureFindings(monitor).find_letters(Viewer())).findings
+    assert "dlq.ours" in finding.detail
 
 
 def test_a_queue_whose_jobs_wait_for_a_retry_is_not_empty():

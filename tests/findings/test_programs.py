@@ -6,6 +6,8 @@ from unittest import mock
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.metadata.image import ConfigChanged
+from logeion.actors.node.findings import program_rules
 from logeion.actors.node.findings.causes import Cause, explain_findings
 from logeion.actors.node.findings.programs import ProgramFindings
 from logeion.actors.node.findings.source import Viewer
@@ -16,6 +18,7 @@ from logeion.console import jobs
 from logeion.console.jobs import Pause, Restart, Scale
 from logeion.findings.finding import Finding
 from logeion.progress.facts import Member
+from logeion.wire.copies import MARK
 from tests.findings.programs import DOWN, TROUBLES, Program
 from tests.findings.samples import build_image, with_isr
 
@@ -157,6 +160,17 @@ def test_a_runner_is_not_lost_while_the_cluster_could_not_take_its_reports():
     lost = TROUBLES["program_lost"]()
     assert len(ask_node(lost)[0].findings) == 1
     assert ask_node(lost, up_s=5)[0] == ask_node(lost, with_isr(1, topic="_job-status.pay"))[0] == ([], False)
+
+
+def test_a_program_of_another_cluster_is_not_lost_when_its_mirror_stands_still():
+    copied = ConfigChanged(resource="topic", name="_job-status.pay", key=MARK, value="east")
+    assert ask_node(TROUBLES["program_lost"](), copied)[0] == ([], True)
+
+
+def test_the_reports_of_a_program_that_failed_long_ago_are_not_all_decoded():
+    program = Program().live(5, DOWN, failed=1).live(400, in_per_s=5)
+    with mock.patch.object(program_rules, "decode_report", wraps=jobs.decode_report) as decode:
+        assert program.kinds == [] and decode.call_count == 1
 
 
 def test_a_group_that_waits_as_its_own_handler_has_asked_is_not_stuck():

@@ -20,7 +20,7 @@ from ...runtime.cluster.permissions import READ, TOPIC
 from ..monitor.service import Monitor
 from ..monitor.verdicts import has_readable_letters
 from .failure_rules import LETTERS_MAX, NEW_MS, Letter, parse_letter, report_failing_jobs, report_letters
-from .source import Found, Viewer
+from .source import Found, Viewer, is_copy
 
 KEPT_S, TOPICS_MAX, AT_ONCE = 3.0, 1_000, 8
 # A search shows one header for each 64 of these bytes, and a letter's own headers come last.
@@ -72,6 +72,7 @@ class FailureFindings:
             topic
             for topic in image.topics.values()
             if topic.name.startswith(DEAD_LETTER_PREFIX) or TAKES_LETTERS in image.config_overrides("topic", topic.name)
+            if not is_copy(image, topic.name)
         ]
         answers = await asyncio.gather(*map(self._read_new_letters, topics[:TOPICS_MAX]))
         return list(chain.from_iterable(filter(None, answers))), None not in answers

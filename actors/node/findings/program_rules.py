@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
 
@@ -38,10 +38,12 @@ class Problem(NamedTuple):
         return self.runner.crash if self.shows == "crash" else self.runner.error if self.shows else None
 
 
-def find_program_problems(job: Job, records: Iterable[tuple[int, str, str]], now_ms: int) -> list[Problem]:
-    """One problem of each kind, on the first host that has it. ``records`` are those of ``job_from_reports``."""
-    # A runner whose counts are all zero has no past worth decoding.
-    pasts: dict[str, list[RunnerStatus]] = {runner.record_key: [] for runner in job.runners if _has_counts(runner)}
+def find_program_problems(job: Job, records: Sequence[tuple[int, str, str]], now_ms: int) -> list[Problem]:
+    """The worst problem of each kind, on the first host that has it. ``records`` are those of ``job_from_reports``."""
+    oldest = {record[1]: record for record in records}
+    pasts: dict[str, list[RunnerStatus]] = {
+        runner.record_key: [] for runner in job.runners if _has_past(runner, oldest[runner.record_key])
+    }
     for record in records:
         if record[1] in pasts and (report := decode_report(*record)):
             pasts[record[1]].append(report)
@@ -69,8 +71,14 @@ def is_waiting_as_asked(runner: RunnerStatus) -> bool:
     return later_s is not None and 0 < _sum_figures(runner).outage_s < later_s + LATER_S
 
 
-def _has_counts(runner: RunnerStatus) -> bool:
-    return any(instance.restarts for instance in runner.instances) or any(_sum_figures(runner).counts().values())
+def _has_past(runner: RunnerStatus, oldest: tuple[int, str, str]) -> bool:
+    """Whether its earlier reports are worth decoding. They are not if no count has grown since the ``oldest``."""
+    first = decode_report(*oldest)
+    return first is None or _list_counts(first) != _list_counts(runner)
+
+
+def _list_counts(runner: RunnerStatus) -> list[int]:
+    return [sum(instance.restarts for instance in runner.instances), *_sum_figures(runner).counts().values()]
 
 
 def _sum_figures(runner: RunnerStatus) -> Figures:

@@ -18,10 +18,12 @@ from ..monitor.service import Monitor
 from ..monitor.verdicts import Offsets
 from .causes import Cause, explain_findings, format_error
 from .program_rules import Problem, find_program_problems, is_waiting_as_asked, report_problem
-from .source import Found, Viewer
+from .source import Found, Viewer, is_copy
 
 # The programs' reports change no faster.
 KEPT_S = 2.0
+# The programs that are judged in one turn of the loop. One that fails takes about a millisecond.
+PIECE = 10
 
 
 class Judged(NamedTuple):
@@ -45,8 +47,10 @@ class ProgramFindings:
 
     async def _judge_programs(self) -> list[Judged]:
         programs, now_ms = await self.reports.recent.get_or_refresh(), self._monitor.peers.system.now_ms()
+        image = self._monitor.node_state.image
+        own = (program for program in programs if not is_copy(image, jobs.STATUS_PREFIX + program.job.name))
         self._closed_ms = {name: at_ms for name, at_ms in self._closed_ms.items() if now_ms - at_ms < jobs.LOST_MS}
-        judged = await map_in_time_slices(lambda program: self._judge_program(program, now_ms), programs)
+        judged = await map_in_time_slices(lambda program: self._judge_program(program, now_ms), own, PIECE)
         await asyncio.gather(*(self._add_texts(each) for each in judged if any(its.error for its in each.problems)))
         return judged
 

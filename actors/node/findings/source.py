@@ -10,6 +10,7 @@ from logeion.console.jobs import STATUS_PREFIX
 from logeion.findings.finding import Finding
 from logeion.findings.mutes import MUTE, Mutes
 from logeion.wire.acls import Operation, ResourceType
+from logeion.wire.copies import MARK
 
 from ...metadata.image import MetadataImage
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, GROUP, READ, TOPIC, Permissions
@@ -53,6 +54,11 @@ class Found(NamedTuple):
 # A source is asked for each request, so it keeps its facts in a ``Recent``. Its sentences may have only the names that
 # the viewer may see. The list itself drops the findings whose subject is hidden.
 Source = Callable[[Viewer], Awaitable[Found]]
+
+
+def is_copy(image: MetadataImage, topic: str) -> bool:
+    """Whether a mirror or a restore writes this topic. Its records then tell of another cluster's programs."""
+    return bool(image.config_overrides("topic", topic).get(MARK))
 
 
 def read_mutes(monitor: Monitor) -> Mutes:
