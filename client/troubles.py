@@ -9,6 +9,7 @@ import contextlib
 import json
 import math
 import os
+import re
 import sys
 from collections.abc import Iterator
 
@@ -19,10 +20,11 @@ from .address_secrets import remove_address_secrets
 from .errors import RetryLaterError
 
 # With these, a line of the progress pipe stays within its 512 bytes.
-NAME_MAX, GROUP_MAX, TEXT_MAX = 60, 100, 200
+NAME_MAX, GROUP_MAX, TEXT_MAX = 60, 200, 200
 GROUPS_MAX = 100
 # A postponed record counts as done if it is not postponed again within this time after its delay.
 POSTPONED_S = 10.0
+_NO_ASCII = re.compile(r"[^ -~]")
 
 # Whether a handler of this process has succeeded since the last report.
 has_succeeded = False
@@ -77,16 +79,18 @@ def _describe_error(group: str, error: BaseException | str, text: str | None = N
             text = "" if isinstance(error, str) else str(error)
     if not group and len(groups := {labels[0] for labels in telemetry.CONSUMED.read_samples()}) == 1:
         group = groups.pop()
-    fields: dict[str, object] = {
-        "group": group if len(group) <= GROUP_MAX else "",
-        "name": _to_ascii(telemetry.error_type_label(error))[:NAME_MAX],
+    return {
+        "group": group if len(json.dumps(group)) <= GROUP_MAX else "",
+        "name": _to_ascii(telemetry.error_type_label(error), NAME_MAX),
         "text": _to_ascii(remove_address_secrets(text), TEXT_MAX),
     }
     return fields | {"later_s": math.ceil(min(error.after, 1e9))} if isinstance(error, RetryLaterError) else fields
 
 
-def _to_ascii(text: str, most: int = NAME_MAX) -> str:
-    return "".join(char if " " <= char <= "~" else "?" for char in " ".join(text[: 2 * most].split())[:most])
+def _to_ascii(text: str, most: int) -> str:
+    """One line that takes at most so many bytes in JSON, which doubles quotes and backslashes."""
+    line = _NO_ASCII.sub("?", " ".join(text[: 2 * most].split())[:most])
+    return line[: max(most // 2, most - line.count('"') - line.count("\\"))]
 
 
 def format_state_lines() -> str:

@@ -6,6 +6,7 @@ import pytest
 
 from logeion.client import clock, instance, troubles
 from logeion.client.errors import RetryLaterError
+from logeion.runner.progress import Outcomes, Watch
 from tests.client.test_run_retries import Service
 from tests.client.test_run_rules import Broker, on_a_fake_clock, pass_time, running
 
@@ -36,4 +37,14 @@ def test_records_that_are_postponed_once_each_are_no_long_wait(monkeypatch):
     for second in range(300):
         monkeypatch.setattr(clock, "now", lambda second=second: second)
         troubles.note_postponed("mailer", second, RetryLaterError("429", after=5))
-        assert troubles.measure_postponement_s() <= 5 + troubles.POSTPONED_S
+        assert troubles.measure_overdue_s() <= troubles.POSTPONED_S
+
+
+@pytest.mark.parametrize(
+    ("group", "text"), [("g" * 198, '\\"' * 200), ("заказы" * 12, "a" * 200)], ids=["text", "group"]
+)
+def test_an_error_fits_a_line_of_the_pipe_however_json_escapes_it(group, text):
+    troubles.note_error(group, "E" * 60, text)
+    outcomes = Outcomes()
+    outcomes.on_progress_lines(Watch(None).on_progress_data(troubles.format_state_lines().encode(), 0), 0)
+    assert outcomes.error.name == "E" * 60 and outcomes.error.text.startswith(text[:40])
