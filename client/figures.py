@@ -106,10 +106,10 @@ class Reporter:
             figures["out_per_s"] = (totals.sent - first.sent) / (now - first.at)
             figures["restoring"] = int(sum(telemetry.RESTORE_LEFT.read_samples().values()))
             figures |= {name: troubles.measure_longest_wait_s(name) for name in ("outage_s", "outbox_s", "job_s")}
-            waits = [
-                wait_s for wait_s in (figures["outage_s"], troubles.measure_postponement_s()) if wait_s >= OUTAGE_S
-            ]
-            figures["outage_s"] = int(max([0, *waits, *telemetry.OUTAGE_TIME.read_samples().values()]))
+            of_database = figures["outage_s"] if figures["outage_s"] >= OUTAGE_S else 0
+            figures["outage_s"] = int(max([of_database, *telemetry.OUTAGE_TIME.read_samples().values()]))
+            if (overdue_s := troubles.measure_overdue_s()) is not None:
+                figures["overdue_s"] = overdue_s
             if lags := telemetry.LAG.read_samples():
                 figures["lag"] = int(sum(lags.values()))
             if totals.handled > first.handled:

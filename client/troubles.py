@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import math
 import os
 import re
 import sys
@@ -33,8 +32,8 @@ given_up = 0
 # By group: the fields of its last error. The newest comes last.
 _errors: dict[str, dict[str, object]] = {}
 _waits: set[Wait] = set()
-# By group: one postponed record, since when it is, and until when it counts. One shows as much as all would.
-_postponed: dict[str, tuple[object, float, float]] = {}
+# By group: one postponed record, since when it is, and its last delay and due time. One shows as much as all would.
+_postponed: dict[str, tuple[object, float, float, float]] = {}
 
 
 def note_error(group: str, error: BaseException | str, text: str | None = None, *, is_final: bool = False) -> None:
@@ -52,15 +51,16 @@ def note_postponed(group: str, record: object, error: RetryLaterError) -> None:
     note_error(group, error)
     if group in _errors:
         now = clock.now()
-        watched, since, until = _postponed.get(group, (record, now, now))
-        if until < now or watched == record:
-            _postponed[group] = record, now if until < now else since, now + error.after + POSTPONED_S
+        watched, since, _, due = _postponed.get(group, (record, now, 0.0, now))
+        if (is_done := due + POSTPONED_S < now) or watched == record:
+            _postponed[group] = record, now if is_done else since, error.after, now + error.after
 
 
-def measure_postponement_s() -> int:
-    """The seconds for which a record has been postponed."""
+def measure_overdue_s() -> int | None:
+    """The seconds for which a record has been postponed beyond its delay; None if no record is postponed."""
     now = clock.now()
-    return int(max((now - since for _, since, until in _postponed.copy().values() if now <= until), default=0))
+    waits = (now - since - delay_s for _, since, delay_s, due in _postponed.copy().values() if now <= due + POSTPONED_S)
+    return max((max(0, int(wait_s)) for wait_s in waits), default=None)
 
 
 def note_job_end(group: str, is_done: bool, reason: Reason | None) -> None:
@@ -84,7 +84,6 @@ def _describe_error(group: str, error: BaseException | str, text: str | None = N
         "name": _to_ascii(telemetry.error_type_label(error), NAME_MAX),
         "text": _to_ascii(remove_address_secrets(text), TEXT_MAX),
     }
-    return fields | {"later_s": math.ceil(min(error.after, 1e9))} if isinstance(error, RetryLaterError) else fields
 
 
 def _to_ascii(text: str, most: int) -> str:

@@ -42,6 +42,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     records that got no retry: they are skipped, or letters. ``restoring`` is what is left to read of changelogs.
     ``handler_ms`` is the mean time for a record. ``outage_s`` is the longest wait for the end of an outage that still
     goes on. ``outbox_s`` is the wait of an outbox's oldest event, and ``job_s`` the time of an unusually long job.
+    ``overdue_s`` is how much longer than its ``after`` a ``RetryLaterError`` has held a record; None if none is held.
     """
 
     in_per_s: Amount = 0.0
@@ -57,6 +58,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     given_up: Count = 0
     outbox_s: Count = 0
     job_s: Count = 0
+    overdue_s: Count | None = None
 
     def counts(self) -> dict[str, int]:
         """The figures that add up over time."""
@@ -84,19 +86,16 @@ def sum_process_metrics(parts: Iterable[Figures | None]) -> Figures | None:
         given_up=min(sum(part.given_up for part in known), COUNT_MAX),
         outbox_s=max(part.outbox_s for part in known),
         job_s=max(part.job_s for part in known),
+        overdue_s=max((part.overdue_s for part in known if part.overdue_s is not None), default=None),
     )
 
 
 class ProgramError(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An exception of a program: the ``name`` of its class, and its ``text``. Each field may be empty.
-
-    ``later_s`` is the delay of a ``RetryLaterError``.
-    """
+    """An exception of a program: the ``name`` of its class, and its ``text``. Each field may be empty."""
 
     group: Annotated[str, Meta(max_length=ERROR_MAX)] = ""
     name: Words = ""
     text: Words = ""
-    later_s: Count | None = None
 
 
 class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -286,7 +285,7 @@ def _job_from_runners(name: str, runners: list[RunnerStatus]) -> Job:
         f"{runner.host}: instance {instance.number} {WAITS_FOR_OUTAGE}"
         for runner in alive
         for instance in runner.instances
-        if instance.waits_for_outage and not (runner.error and runner.error.later_s is not None)
+        if instance.waits_for_outage
     ]
     state: JobState = "running" if running >= wanted else "degraded"
     if all(runner.state == "paused" for runner in alive):

@@ -361,7 +361,7 @@ class RunnerMachine:
             return not instance.had_work_before or now - instance.since >= TRIAL_S
         if now - outcomes.first_error_at < TRIAL_S:
             return False
-        if outcomes.failures < TRIAL_FAILURES and (not outcomes.has_outage or outcomes.error.later_s is not None):
+        if outcomes.failures < TRIAL_FAILURES and not outcomes.has_outage:
             return True
         last = f", the last with {outcomes.error.name}" if outcomes.error.name else ""
         self._give_up_restart(f"all calls of the handlers of instance {instance.number} have failed{last}")

@@ -25,12 +25,12 @@ async def test_a_record_that_stays_postponed_is_reported_with_its_reason_until_i
     broker.add("abcd")
     async with running(broker.consume(safe=False), service):
         await pass_time(60)
-        assert troubles.measure_postponement_s() in (59, 60)
-        assert troubles.format_state_lines().endswith('"text": "no provider", "later_s": 2}\nworks\n')
+        assert troubles.measure_overdue_s() in (57, 58)
+        assert troubles.format_state_lines().endswith('"text": "no provider"}\nworks\n')
         assert "works" not in troubles.format_state_lines()
         service.fails = lambda _: False
         await pass_time(2 + troubles.POSTPONED_S)
-        assert troubles.measure_postponement_s() == 0
+        assert troubles.measure_overdue_s() is None
 
 
 def test_records_that_are_postponed_once_each_are_no_long_wait(monkeypatch):

@@ -22,7 +22,7 @@ from logeion.wire.copies import MARK
 from tests.findings.programs import DOWN, TROUBLES, Program
 from tests.findings.samples import build_image, with_isr
 
-LATER = {"group": "billing", "name": "RetryLaterError", "text": "429", "later_s": 60}
+LATER = {"group": "billing", "name": "RetryLaterError", "text": "429"}
 DAY_S = 86_400
 
 
@@ -46,12 +46,13 @@ def test_a_finding_ends_with_its_cause(kind):
         lambda: Program().live(90, DOWN, in_per_s=10, failed=1, retries=1),
         lambda: Program().live(90, DOWN, every=40, in_per_s=0.05, failed=1),
         lambda: Program().live(30, in_per_s=10).live(12, DOWN, in_per_s=10, failed=50, outage_s=12).live(5),
-        lambda: Program().live(30, LATER, outage_s=60),
+        lambda: Program().live(30, LATER, overdue_s=0),
+        lambda: Program().live(30, LATER, overdue_s=0).live(6, DOWN, every=6, failed=1, overdue_s=0),
         lambda: Program().crash(2, status=-9),
         lambda: Program().crash(status=0).kill(DAY_S),
         lambda: Program().live(10, outbox_s=5),
     ],
-    ids=["idle", "retries mend", "rare", "blip", "later", "two kills", "finished", "busy outbox"],
+    ids=["idle", "retries mend", "rare", "blip", "later", "later and a retry", "two kills", "finished", "busy outbox"],
 )
 def test_a_healthy_program_has_no_finding(healthy):
     assert healthy().kinds == []
@@ -106,8 +107,14 @@ def test_an_outage_stays_a_finding_when_it_ends_a_relay():
 
 
 def test_a_record_that_is_put_off_again_and_again_is_a_warning():
-    [finding] = Program().live(6, LATER, outage_s=90).judge()
+    [finding] = Program().live(6, LATER, overdue_s=30).judge()
     assert finding.level == "warning" and "RetryLaterError: 429" in finding.detail
+
+
+def test_a_postponed_record_hides_no_outage():
+    both = Program().live(6, LATER, overdue_s=0, outage_s=25).judge()
+    hosts = Program().live(6, LATER, overdue_s=30).judge(Program("web2").live(6, DOWN, outage_s=25))
+    assert [finding.title for finding in both + hosts] == ["Program pay keeps failing"] * 2
 
 
 def test_only_a_job_that_runs_far_longer_than_those_before_is_unusual():
@@ -174,8 +181,9 @@ def test_the_reports_of_a_program_that_failed_long_ago_are_not_all_decoded():
 
 
 def test_a_group_that_waits_as_its_own_handler_has_asked_is_not_stuck():
-    waiting, stuck = Program().live(6, LATER, outage_s=40), [of_group("stuck")]
+    waiting, stuck = Program().live(6, LATER, overdue_s=0), [of_group("stuck")]
     assert ask_node(waiting, findings=stuck)[1] == []
+    assert ask_node(waiting.live(6, DOWN, every=6, failed=1, overdue_s=0), findings=stuck)[1] == []
     assert ask_node(waiting, findings=stuck, member="other.web1.0-x")[1] == stuck
 
 
@@ -198,7 +206,7 @@ def test_a_restart_stops_at_a_release_whose_handlers_all_fail():
 
 def test_a_restart_goes_on_after_a_success_or_without_records():
     partial_outage = restart(DOWN, works=True, seconds=10, failed=9, outage_s=12)
-    for status in (partial_outage, restart(), restart(LATER, outage_s=12), restart(DOWN, every=20, failed=1)):
+    for status in (partial_outage, restart(), restart(LATER, overdue_s=0), restart(DOWN, every=20, failed=1)):
         assert (status.restarting, status.restart_error) == (False, "") and status.instances[1].pid != 102
 
 

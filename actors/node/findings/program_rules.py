@@ -52,9 +52,10 @@ def find_program_problems(job: Job, records: Sequence[tuple[int, str, str]], now
         found = [*_find_loss(job, runner, now_ms), *_find_failure(runner)]
         if runner.state == "running":
             past = pasts.get(runner.record_key, [runner])[::-1]
-            found += (*_find_crash_loop(past), *_find_failing_handlers(past), *_find_waiting_work(runner))
+            found += (*_find_crash_loop(past), *_find_waiting_work(runner), *_find_failing_handlers(past))
         for problem in found:
-            problems.setdefault(problem.kind, problem)
+            if problems.setdefault(problem.kind, problem).level != problem.level == "error":
+                problems[problem.kind] = problem
     return list(problems.values())
 
 
@@ -67,8 +68,9 @@ def report_problem(name: str, problem: Problem, cause: str) -> Finding:
 
 def is_waiting_as_asked(runner: RunnerStatus) -> bool:
     """Whether a handler has said "later", and its record has not waited much longer than that."""
-    later_s = runner.error.later_s if runner.error and runner.state == "running" else None
-    return later_s is not None and 0 < _sum_figures(runner).outage_s < later_s + LATER_S
+    figures = _sum_figures(runner)
+    is_in_time = figures.overdue_s is not None and figures.overdue_s < LATER_S
+    return runner.state == "running" and is_in_time and not figures.outage_s
 
 
 def _has_past(runner: RunnerStatus, oldest: tuple[int, str, str]) -> bool:
@@ -143,12 +145,7 @@ def _find_failing_handlers(past: Sequence[RunnerStatus]) -> Iterator[Problem]:
 def _find_outage(runner: RunnerStatus, recent: Sequence[Figures]) -> Iterator[Problem]:
     """A relay or ``run_consumer`` ends after a minute of outage, and its successor counts from zero."""
     outage_s = max(figures.outage_s for figures in recent) if recent[-1].outage_s else 0
-    if outage_s < OUTAGE_S or is_waiting_as_asked(runner):
-        return
-    if runner.error and runner.error.later_s is not None:
-        detail = f"On {runner.host}, a handler has postponed a record for {format_age(1000 * outage_s)}.{{}}"
-        yield Problem("handlers_fail", "warning", "keeps postponing records", detail, runner, "error")
-    else:
+    if outage_s >= OUTAGE_S:
         detail = f"On {runner.host}, it has retried for {format_age(1000 * outage_s)}.{{}} "
         detail += "If that is an outage, the program goes on afterwards, and needs no restart."
         yield Problem("handlers_fail", "error", "keeps failing", detail, runner, "error")
@@ -170,6 +167,9 @@ def _sum_growth(recent: Sequence[tuple[int, Figures]], count: Callable[[Figures]
 
 def _find_waiting_work(runner: RunnerStatus) -> Iterator[Problem]:
     figures = _sum_figures(runner)
+    if (overdue_s := figures.overdue_s or 0) >= LATER_S:
+        detail = f"On {runner.host}, a postponed record has waited {format_age(1000 * overdue_s)} beyond its delay.{{}}"
+        yield Problem("handlers_fail", "warning", "keeps postponing records", detail, runner, "error")
     if figures.outbox_s >= OUTBOX_S:
         detail = f"The oldest has waited for {format_age(1000 * figures.outbox_s)} at the relay on {runner.host}.{{}}"
         yield Problem("outbox_waits", "error", "has events that wait in its outbox", detail, runner, "error")
