@@ -78,4 +78,5 @@ class Restarts(msgspec.Struct):
 
     def format_give_up_reason(self, what: str) -> str:
         """The sentence that says why the restarts were given up."""
-        return f"{what} ended {len(self.exits)} times within {self.rule.period_s:.0f} s"
+        how_often = "once" if len(self.exits) == 1 else f"{len(self.exits)} times"
+        return f"{what} ended {how_often} within {self.rule.period_s:.0f} s"

@@ -9,7 +9,6 @@ import contextlib
 import json
 import os
 import re
-import sys
 from collections.abc import Iterator
 
 from logeion.wire.reasons import Reason
@@ -21,6 +20,7 @@ from .errors import RetryLaterError
 # With these, a line of the progress pipe stays within its 512 bytes.
 NAME_MAX, GROUP_MAX, TEXT_MAX = 60, 200, 200
 GROUPS_MAX = 100
+CUT = " [...]"
 # A postponed record counts as done if it is not postponed again within this time after its delay.
 POSTPONED_S = 10.0
 _NO_ASCII = re.compile(r"[^ -~]")
@@ -89,7 +89,8 @@ def _describe_error(group: str, error: BaseException | str, text: str | None = N
 def _to_ascii(text: str, most: int) -> str:
     """One line that takes at most so many bytes in JSON, which doubles quotes and backslashes."""
     line = _NO_ASCII.sub("?", " ".join(text[: 2 * most].split())[:most])
-    return line[: max(most // 2, most - line.count('"') - line.count("\\"))]
+    room = max(most // 2, most - line.count('"') - line.count("\\"))
+    return line if len(line) < room else line[: room - len(CUT)] + CUT
 
 
 def format_state_lines() -> str:
@@ -101,10 +102,10 @@ def format_state_lines() -> str:
     return ("" if group is None else f"error {json.dumps(errors[group])}\n") + "works\n" * has_worked
 
 
-def report_crash() -> None:
-    """Tells the runner of the exception that ends this process, if there is one."""
-    if isinstance(error := getattr(sys, "last_exc", None), Exception) and instance.name() is not None:
-        line = f"crash {json.dumps(_describe_error('', error))}\n"
+def report_crash(error: BaseException, group: str = "") -> None:
+    """Tells the runner of the exception that ends this process."""
+    if isinstance(error, Exception) and instance.name() is not None:
+        line = f"crash {json.dumps(_describe_error(group, error))}\n"
         instance.write_progress_line(os.environ.get(instance.PROGRESS), line)
 
 

@@ -142,7 +142,7 @@ def _report_crash() -> None:
     """``logeion run`` learns the exception that ends a program, also one from before its first connection."""
     if hasattr(sys, "last_exc") and "LOGEION_PROGRESS" in os.environ:
         importlib.import_module("logeion.client")
-        importlib.import_module("logeion.client.troubles").report_crash()
+        importlib.import_module("logeion.client.troubles").report_crash(sys.last_exc)
 
 
 def _before_fork() -> None:

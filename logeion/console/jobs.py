@@ -107,6 +107,7 @@ class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
     restarts: Count = 0
     last_error: Words = ""
     figures: Figures | None = None
+    silent_s: Count = 0  # for how long a handler, or the body of a loop, has not returned
 
     @property
     def waits_for_outage(self) -> bool:

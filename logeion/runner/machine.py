@@ -117,6 +117,7 @@ class Instance:
     # Whether its groups were left to wait for its next start.
     awaited: bool = False
     spoke_before: bool = False
+    silent_s: int = 0
     had_work_before: bool = False
     was_in_outage: bool = False  # when its restart began; then failures are not the new release's fault
 
@@ -205,7 +206,7 @@ class RunnerMachine:
         instance.spoke_before = instance.spoke_before or instance.watch.spoke
         instance.had_work_before = instance.outcomes.has_had_work
         instance.state, instance.incarnation, instance.pid, instance.killed = "waiting", 0, 0, ""
-        instance.clean = False
+        instance.clean, instance.silent_s = False, 0
         instance.meter.on_instance_exited()
         if asked:
             return
@@ -295,7 +296,7 @@ class RunnerMachine:
         return instance.number < self._wanted and not (over or self._paused or self.stopping)
 
     def _check_live_instance(self, instance: Instance, now: float) -> None:
-        age = now - instance.since
+        age, instance.silent_s = now - instance.since, instance.watch.measure_silence_s(now)
         silent = not instance.pid or (instance.spoke_before and not instance.watch.spoke)
         if instance.state == "stopping":
             if age >= self._limits.stop_s:
@@ -397,6 +398,7 @@ class RunnerMachine:
                     restarts=instance.restarts,
                     last_error=instance.last_error,
                     figures=instance.meter.shown,
+                    silent_s=instance.silent_s,
                 )
                 for n, instance in sorted(self.instances.items())
                 if not over or instance.state in ("failed", "finished")

@@ -20,6 +20,7 @@ from logeion.console.jobs import Figures, ProgramError, sum_process_metrics
 DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
 _LINE = re.compile(rb"(?:alive(?: (\d{1,12}(?:\.\d+)?)(?: (.*))?)?|(done)(?: (.*))?)\r?")
+SILENCE_MIN_S, SILENCE_STEP_S = 15, 5
 # Handlers that have only failed for this long are in an outage.
 ONLY_FAILURES_S = 5.0
 _FIGURES = re.compile(rb"figures (\d+) (.*)")
@@ -128,6 +129,11 @@ class Watch:
                 self.spoke = True
                 self._loops[loop] = now, float(found[1] or DEFAULT_S) if self._hung_s is None else self._hung_s
         return lines
+
+    def measure_silence_s(self, now: float) -> int:
+        """How long the most silent loop has been so, in steps that keep the reports few; 0 for a short time."""
+        silent_s = now - min((at for at, _ in self._loops.values()), default=now)
+        return int(silent_s // SILENCE_STEP_S * SILENCE_STEP_S) if silent_s >= SILENCE_MIN_S else 0
 
     def hang_reason(self, now: float) -> str:
         """Why the instance counts as hung; empty if it does not."""

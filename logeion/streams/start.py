@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Unpack
 
-from logeion.client import crashes, instance
+from logeion.client import crashes, instance, troubles
 from logeion.client.aio.connecting import build_cluster
 from logeion.client.arguments import with_argument_checks
 from logeion.client.settings import ClientSettings
@@ -92,6 +92,7 @@ def run(
                 raise
             log.exception("%r has stopped", processor)
             crashes.on_exception_raised(error)
+            troubles.report_crash(error, processor.name)
             raise SystemExit(instance.EXIT_FAILED) from error
     if signals and instance.name() is not None:
         # The runner takes the exit code 0 for finished work, and would not start this instance again.

@@ -27,7 +27,7 @@ def test_one_too_many_within_the_period_gives_up() -> None:
 def test_the_supervisor_gives_up_with_the_cause() -> None:
     supervisor = Mock(_fixed={"node/1": Restarts(Rule(by="a test", exits_max=0, period_s=10.0))})
     Supervisor._restart_with_backoff(supervisor, "node/1")
-    supervisor._exit_with_failure.assert_called_once_with("node/1 ended 1 times within 10 s")
+    supervisor._exit_with_failure.assert_called_once_with("node/1 ended once within 10 s")
 
 
 def test_exits_older_than_the_period_are_forgotten() -> None:
@@ -40,7 +40,7 @@ def test_thousands_of_exits_neither_overflow_nor_gather() -> None:
     for n in range(5000):
         assert child.on_actor_exit(n * 1e-6) is not None
     assert child.on_actor_exit(1e6) == child.rule.first_s
-    assert child.format_give_up_reason("it") == "it ended 1 times within 1 s"
+    assert child.format_give_up_reason("it") == "it ended once within 1 s"
 
 
 def test_failed_starts_count_in_a_row_however_long_they_take() -> None:

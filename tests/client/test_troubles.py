@@ -47,4 +47,4 @@ def test_an_error_fits_a_line_of_the_pipe_however_json_escapes_it(group, text):
     troubles.note_error(group, "E" * 60, text)
     outcomes = Outcomes()
     outcomes.on_progress_lines(Watch(None).on_progress_data(troubles.format_state_lines().encode(), 0), 0)
-    assert outcomes.error.name == "E" * 60 and outcomes.error.text.startswith(text[:40])
+    assert outcomes.error.name == "E" * 54 + " [...]" and outcomes.error.text.startswith(text[:40])

@@ -187,6 +187,22 @@ def test_a_group_that_waits_as_its_own_handler_has_asked_is_not_stuck():
     assert ask_node(waiting, findings=stuck, member="other.web1.0-x")[1] == stuck
 
 
+def test_a_stuck_group_whose_call_does_not_return_may_hang_but_a_long_call_alone_is_no_finding():
+    program = Program()
+    program.say("alive 300 the handler of orders[0] offset 7")
+    program.live(42)
+    own, (stuck, behind) = ask_node(program, findings=[of_group("stuck"), of_group("falling_behind")])
+    assert not own.findings and behind == of_group("falling_behind")
+    assert stuck.detail.startswith("Program pay may hang on web1: its work on one record has taken 40 s.")
+    program.say("done the handler of orders[0] offset 7")
+    assert ask_node(program.live(6), findings=[of_group("stuck")])[1] == [of_group("stuck")]
+
+
+def test_a_group_without_a_consumer_gets_the_error_of_its_failed_program():
+    (finding,) = ask_node(Program().crash(status=78, error=DOWN).live(6), findings=[of_group("no_consumer")])[1]
+    assert "Program pay has failed. The last error: ConnectionError" in finding.detail
+
+
 def restart(error=None, *, works=False, seconds=25, **figures):
     """The report after a restart of two instances that had work, of which the first then does this."""
     program = Program(instances=2)

@@ -39,6 +39,28 @@ with logeion.connect() as client:
 """
 
 
+PROCESSOR = """
+import logeion
+from logeion import streams
+pricing = streams.Processor("pricing")
+pricing.on(logeion.Topic("prices", value=int))(lambda price, task: 1 / price.value)
+streams.run(pricing)
+"""
+
+
+def test_top_has_the_error_of_a_processor_that_has_stopped(broker, client, tmp_path):
+    client.admin.create_topic("prices", partitions=1)
+    with client.producer() as producer:
+        producer.send("prices", b"0")
+    with running_job(tmp_path, broker.bootstrap, "pricing", python(PROCESSOR)) as runner:
+        assert runner.wait() == 1
+
+    def read_top():
+        return " ".join(run_logeion("top", "--once", "-b", broker.bootstrap).stdout.split())
+
+    until(lambda: "prices[0] offset 0: ZeroDivisionError" in read_top(), WITHIN_S, read_top, pause_s=1)
+
+
 def read_details(http):
     return {row["name"]: row["detail"] for row in http.get("/api/attention").json()["rows"]}
 

@@ -35,6 +35,14 @@ def format_last_error(error: str) -> str:
     return f"{LAST_ERROR}{error}." if error else ""
 
 
+def _explains(cause: str, kind: str) -> bool:
+    if kind in ("no_consumer", "no_worker"):
+        return cause in ("program_failed", "program_crashes")
+    if cause == "job_hangs":  # slow calls are also the usual reason for the other guesses, whose advice then fits
+        return kind == "stuck"
+    return kind in _GUESSES and cause != "records_given_up"
+
+
 def explain_findings(findings: list[Finding], causes: Mapping[str, Cause], excused: Container[str]) -> list[Finding]:
     """``causes`` are by reader. The groups of ``excused`` stand still because their handlers have asked for that."""
     lettered = {finding.name for finding in findings if finding.kind == "dead_letters"}
@@ -48,7 +56,7 @@ def explain_findings(findings: list[Finding], causes: Mapping[str, Cause], excus
             finding.kind == "records_given_up" and finding in repeats
         ):
             continue
-        if cause and finding.kind in _GUESSES and cause.finding.kind != "records_given_up":
+        if cause and _explains(cause.finding.kind, finding.kind):
             detail = f"{cause.finding.title}.{format_last_error(cause.error)} Its lag is {finding.records:,}."
             explained.append(replace(finding, detail=detail, command=cause.finding.command))
         elif cause and finding.kind in _FAILURES and LAST_ERROR not in finding.detail:

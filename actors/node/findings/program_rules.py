@@ -83,6 +83,19 @@ def _list_counts(runner: RunnerStatus) -> list[int]:
     return [sum(instance.restarts for instance in runner.instances), *_sum_figures(runner).counts().values()]
 
 
+def measure_silence_s(runner: RunnerStatus) -> int:
+    """For how long one of its handlers or loops has not returned."""
+    return max((instance.silent_s for instance in runner.instances), default=0) if runner.state == "running" else 0
+
+
+def describe_silence(runner: RunnerStatus) -> Problem:
+    """Long calls may be usual. So this is no finding of its own, only the cause of a group's standstill."""
+    title = (
+        f"may hang on {runner.host}: its work on one record has taken {format_age(1000 * measure_silence_s(runner))}"
+    )
+    return Problem("job_hangs", "warning", title, "", runner)
+
+
 def _sum_figures(runner: RunnerStatus) -> Figures:
     return sum_process_metrics(instance.figures for instance in runner.instances) or Figures()
 
@@ -132,10 +145,10 @@ def _find_failing_handlers(past: Sequence[RunnerStatus]) -> Iterator[Problem]:
     if _sum_figures(runner).outbox_s < OUTBOX_S:
         yield from _find_outage(runner, [figures for _, figures in recent])
     periods = [_count_calls(recent, runner.at_ms - number * PERIOD_MS) for number in range(PERIODS)]
-    failed, records = (sum(counts) for counts in zip(*periods, strict=True))
+    failed = sum(its for its, _ in periods)
     if failed >= FAILURES and all(0 < its >= FAILING_SHARE * calls for its, calls in periods):
         counted = f"{failed:,.0f} calls have failed in {format_age(PERIODS * PERIOD_MS)}"
-        detail = f"On {runner.host}, {counted}, while {records:,.0f} records came.{{}}"
+        detail = f"On {runner.host}, {counted}.{{}}"
         yield Problem("handlers_fail", "error", "keeps failing", detail, runner, "error")
     elif count := max(_sum_growth(recent, lambda its: its.given_up), _sum_growth(recent, lambda its: its.dead_letters)):
         detail = f"On {runner.host}, {count:,} were skipped or became dead letters within a minute.{{}}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from typing import NamedTuple
 
 from logeion.admin_api.access import Need
@@ -17,7 +18,14 @@ from ..monitor.program_reports import ProgramReports, Reported
 from ..monitor.service import Monitor
 from ..monitor.verdicts import Offsets
 from .causes import Cause, explain_findings, format_error
-from .program_rules import Problem, find_program_problems, is_waiting_as_asked, report_problem
+from .program_rules import (
+    Problem,
+    describe_silence,
+    find_program_problems,
+    is_waiting_as_asked,
+    measure_silence_s,
+    report_problem,
+)
 from .source import Found, Viewer, is_copy
 
 # The programs' reports change no faster.
@@ -92,19 +100,20 @@ class ProgramFindings:
             for problem in reversed(each.problems)
             if problem.error and problem.error.group and problem.kind != "outbox_waits"
         }
-        return explain_findings(findings, causes, await self._list_groups_that_wait_as_asked(programs))
+        waiting = await self._list_groups_of(programs, is_waiting_as_asked)
+        excused = {group for group, _, runner in waiting if runner.error and runner.error.group == group}
+        for group, name, runner in await self._list_groups_of(programs, measure_silence_s):
+            causes.setdefault(group, Cause(report_problem(name, describe_silence(runner), ""), ""))
+        return explain_findings(findings, causes, excused)
 
-    async def _list_groups_that_wait_as_asked(self, programs: list[Judged]) -> set[str]:
-        """A runner may name any group. So it can excuse only one that has a member of its own."""
-        claims = {
-            (runner.error.group, each.job.name)
-            for each in programs
-            for runner in each.job.runners
-            if runner.error and is_waiting_as_asked(runner)
-        }
-        groups = (await self._offsets.get_or_refresh()).groups if claims else []
-        members = ((group.group, its.member.id.partition(".")[0]) for group in groups for its in group.assignees)
-        return {group for group, _ in claims.intersection(members)}
+    async def _list_groups_of(
+        self, programs: list[Judged], is_wanted: Callable[[jobs.RunnerStatus], object]
+    ) -> list[tuple[str, str, jobs.RunnerStatus]]:
+        """(group, program, runner). A runner may name any group, so only those count that have a member of its own."""
+        wanted = [(each.job.name, runner) for each in programs for runner in each.job.runners if is_wanted(runner)]
+        groups = (await self._offsets.get_or_refresh()).groups if wanted else []
+        members = {(its.member.id.partition(".")[0], group.group) for group in groups for its in group.assignees}
+        return [(group, name, runner) for name, runner in wanted for owner, group in members if owner == name]
 
 
 def _report(judged: Judged, problem: Problem, viewer: Viewer) -> Finding:

@@ -29,7 +29,8 @@ def format_findings(
         head += f" ({len(blocks)} of {total})"
     if rest := findings[len(blocks) :]:
         head += f"; `{format_command(['top', '--once'], options)}` has more"
-        names = ", ".join(dict.fromkeys(map(_name_subject, rest)))
+        shown = set(map(_name_subject, findings[: len(blocks)]))
+        names = ", ".join(sorted(dict.fromkeys(map(_name_subject, rest)), key=shown.__contains__))
         lines.append(escaped_text_cell(f"! also {names}", "yellow"))
         lines[-1].truncate(width, overflow="ellipsis")
     return [escaped_text_cell(head, "bold"), *lines, Text()]
