@@ -37,6 +37,7 @@ EXPECTED = {
     ("ocr", "stuck"),
     ("archive", "at_risk"),
     ("thumbnails", "jobs_die"),
+    ("thumbnails", "dead_letters"),
 }
 
 
@@ -177,7 +178,10 @@ def run(users):
 def test_every_node_names_the_same_incidents_and_not_the_healthy_group(users):
     for node in users.nodes.nodes:
         http = users.with_token(node)
-        eventually(lambda http=http: list_findings(http) - {("invoices", "rebalancing")} == EXPECTED, node)
+        eventually(
+            lambda http=http: list_findings(http) - {("invoices", "rebalancing")} == EXPECTED,
+            lambda http=http: list_findings(http) ^ EXPECTED,
+        )
 
 
 def test_top_begins_with_the_incidents_and_each_next_command_works(run):
