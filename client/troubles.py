@@ -63,6 +63,12 @@ def measure_overdue_s() -> int | None:
     return max((max(0, int(wait_s)) for wait_s in waits), default=None)
 
 
+def note_run_to_end() -> None:
+    """Says that this program reads a group's topics only to their end, so nobody misses it once it has finished."""
+    if instance.name() is not None:
+        instance.write_progress_line(os.environ.get(instance.PROGRESS), "ends\n")
+
+
 def note_job_end(group: str, is_done: bool, reason: Reason | None) -> None:
     """Notes that a queue's job is done, or has failed for this reason."""
     global has_succeeded
@@ -88,7 +94,7 @@ def _describe_error(group: str, error: BaseException | str, text: str | None = N
 
 def _to_ascii(text: str, most: int) -> str:
     """One line that takes at most so many bytes in JSON, which doubles quotes and backslashes."""
-    line = _NO_ASCII.sub("?", " ".join(text[: 2 * most].split())[:most])
+    line = _NO_ASCII.sub("?", " ".join(text[: 2 * most].replace("…", "...").split())[:most])
     room = max(most // 2, most - line.count('"') - line.count("\\"))
     return line if len(line) < room else line[: room - len(CUT)] + CUT
 

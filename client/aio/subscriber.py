@@ -19,7 +19,7 @@ from typing import Any, Unpack
 
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
-from .. import clock, crashes, telemetry
+from .. import clock, crashes, telemetry, troubles
 from ..answers import Piece
 from ..arguments import coerce_argument, with_argument_checks
 from ..consumer import starts
@@ -147,6 +147,8 @@ class Subscriber[K, V]:
         if self._group is not None:
             self.member = create_member(cluster, self._consumer, self._group, list(self._topics), taken, callbacks)
             self._life, self._assigner = self.member.life, self.member
+            if self._until_end:
+                troubles.note_run_to_end()
         else:
             self._life = Life(float("inf"), clock.now())
             self._assigner = Groupless(cluster, self._consumer, self._life, self._topics, self._reset)

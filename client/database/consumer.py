@@ -205,6 +205,7 @@ class Member:
                 continue
             if not (due := clock.now() >= check_at or self.consumer.at_end):
                 ends = {tp: end for tp, end in ends.items() if end != self._read_from[tp]}
+            self._pace.on_batch_begun(clock.now())
             if ends and not self._apply_all_records(sql, records, ends):
                 self._must_seek.set()
                 continue
@@ -384,8 +385,8 @@ class Member:
                 continue
             if sql.dialect == "sqlite" and (pause_s := self._write_lock.on_commit(clock.now())):
                 time.sleep(pause_s)
-            if not left:
-                return left is not None
+            if not left or self._pace.is_overdue(clock.now()):
+                return left == []
             records = left
         return True
 
@@ -490,7 +491,8 @@ class Member:
                     self._handling, self._may_blame_record = index, True
                     self._call_handler(record, sql.connection)
                     self._handling = None
-                    if must_commit := self._single_calls[tp] > 0:
+                    must_commit = self._single_calls[tp] > 0 or self._pace.is_overdue(clock.now())
+                    if self._single_calls[tp] > 0:
                         self._single_calls[tp] -= 1
             has_handled, self._may_blame_record = self._may_blame_record, False
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.

@@ -108,6 +108,7 @@ class InstanceStatus(msgspec.Struct, frozen=True, kw_only=True):
     last_error: Words = ""
     figures: Figures | None = None
     silent_s: Count = 0  # for how long a handler, or the body of a loop, has not returned
+    runs_to_end: bool = False  # it reads with ``until="end"``
 
     @property
     def waits_for_outage(self) -> bool:

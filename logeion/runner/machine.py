@@ -399,6 +399,7 @@ class RunnerMachine:
                     last_error=instance.last_error,
                     figures=instance.meter.shown,
                     silent_s=instance.silent_s,
+                    runs_to_end=instance.outcomes.runs_to_end,
                 )
                 for n, instance in sorted(self.instances.items())
                 if not over or instance.state in ("failed", "finished")

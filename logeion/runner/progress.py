@@ -63,6 +63,7 @@ class Outcomes:
 
     def __init__(self) -> None:
         self.succeeded_at: float | None = None
+        self.runs_to_end: bool = False
         self.failures: int = 0
         self.has_outage: bool = False
         self.first_error_at: float | None = None
@@ -89,6 +90,7 @@ class Outcomes:
     def on_progress_lines(self, lines: list[bytes], now: float) -> None:
         """Take in these lines."""
         for line in lines:
+            self.runs_to_end |= line == b"ends"
             self.succeeded_at = now if line == b"works" else self.succeeded_at
             with contextlib.suppress(msgspec.DecodeError, UnicodeError):
                 if found := _FIGURES.fullmatch(line):

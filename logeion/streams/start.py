@@ -85,6 +85,8 @@ def run(
         chosen = Settings(folder, given_id or own_id, given_id is None, until == "end", *timeouts)
         runtime = Runtime(processor, cluster, chosen)
         crashes.register_reader(processor.name)
+        if until == "end":
+            troubles.note_run_to_end()
         try:
             runtime.run(lambda: bool(signals) or (stop is not None and stop.is_set()))
         except StreamsError as error:

@@ -14,6 +14,7 @@ import types
 import typing
 from collections.abc import Callable, Mapping
 from concurrent.futures import ProcessPoolExecutor
+from datetime import timedelta
 from multiprocessing import get_context
 from pathlib import Path
 from typing import Any
@@ -41,7 +42,7 @@ WAYS: dict[str, Callable[[Any], Any]] = {
 }
 # What an argument of such a type may be.
 SAMPLES: dict[Any, Any] = {str: "some text", int: 7, float: 0.5, bool: True, TopicPartition: TopicPartition("t", 1)}
-SAMPLES |= {RawRecord: RAW, typing.Any: ("anything",), Path: Path("folder")}
+SAMPLES |= {RawRecord: RAW, typing.Any: ("anything",), Path: Path("folder"), timedelta: timedelta(seconds=3)}
 
 
 def kinds() -> list[type[Exception]]:

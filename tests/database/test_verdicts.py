@@ -1,4 +1,4 @@
-"""A handler of ``run_consumer`` rejects its record, or asks for it again later."""
+"""A handler of ``run_consumer`` rejects its record, asks for it again later, or is slow."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 import logeion
 from docs.examples.likes_database import run
-from logeion.client.database import sql
+from logeion.client.database import pace, sql
 from logeion.database import run_consumer, run_relay
 from logeion.errors import MessageTooLargeError
 from tests.database.conftest import note, on, on_all
@@ -170,3 +170,22 @@ def test_a_rate_limit_below_the_size_of_a_batch_lets_all_records_through(db, con
     until(lambda: next_offsets(db) == [10], 60)
     member.stop()
     assert db.done() == list("0123456789")
+
+
+def test_a_slow_handler_ends_its_batch_early_so_its_group_moves_and_a_stop_is_prompt(
+    db, consume, send, topic, logeion_client, monkeypatch
+):
+    def handler(record, connection):
+        time.sleep(0.1)  # nothing may happen
+        note(record, connection)
+
+    monkeypatch.setattr(pace, "BATCH_S", 0.25)
+    send(*(values := [f"{number:02}" for number in range(90)]))
+    member = consume(handler)
+    until(lambda: sum(logeion_client.admin.group_offsets(topic).values()), 60)
+    member.stop()
+    assert 0 < len(db.done()) < 90
+    member = consume()
+    until(lambda: next_offsets(db) == [90], 60)
+    member.stop()
+    assert db.done() == values

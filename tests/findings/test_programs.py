@@ -18,6 +18,7 @@ from logeion.console import jobs
 from logeion.console.jobs import Pause, Restart, Scale
 from logeion.findings.finding import Finding
 from logeion.progress.facts import Member
+from logeion.progress.verdict import History
 from logeion.wire.copies import MARK
 from tests.findings.programs import DOWN, TROUBLES, Program
 from tests.findings.samples import build_image, with_isr
@@ -146,12 +147,14 @@ def test_a_queue_whose_jobs_fail_is_not_told_to_add_workers():
     assert [its.detail for its in found] == ["Group billing. The last error: E: down. Its lag is 7.", failing.detail]
 
 
-def ask_node(program, *records, up_s=60, member="pay.web1.0-x", findings=()):
+def ask_node(program, *records, up_s=60, member="pay.web1.0-x", has_left=False, findings=()):
     """The programs' findings, and what becomes of the other ``findings``."""
     monitor, now_ms = mock.Mock(), int(1000 * program.now)
     monitor.node_state.image = build_image(*records, topics=["_job-status.pay"])
     monitor.started_ms = now_ms - 1000 * up_s
     group = m.GroupPositions("billing", 1, {}, assignees=[m.Assignee(Member(member, "", ""), {})])
+    if has_left:
+        group = m.GroupPositions("billing", 0, {}, histories=[("id", 0, History(last_member=Member(member, "", "")))])
     source = ProgramFindings(monitor, mock.Mock(get_or_refresh=mock.AsyncMock(return_value=Offsets(groups=[group]))))
     monitor.peers.system.now_ms.return_value = now_ms
     reported = Reported(jobs.job_from_reports("pay", program.reports, now_ms), program.reports)
@@ -201,6 +204,14 @@ def test_a_stuck_group_whose_call_does_not_return_may_hang_but_a_long_call_alone
 def test_a_group_without_a_consumer_gets_the_error_of_its_failed_program():
     (finding,) = ask_node(Program().crash(status=78, error=DOWN).live(6), findings=[of_group("no_consumer")])[1]
     assert "Program pay has failed. The last error: ConnectionError" in finding.detail
+
+
+def test_a_job_that_has_run_to_its_end_is_not_missed_but_a_service_that_exits_with_0_is():
+    job, absent = Program(), [of_group("no_consumer")]
+    job.say("ends")
+    assert ask_node(job.crash(status=0), has_left=True, findings=absent)[1] == []
+    assert ask_node(job, has_left=True, member="other.web1.0-x", findings=absent)[1] == absent
+    assert ask_node(Program().crash(status=0), has_left=True, findings=absent)[1] == absent
 
 
 def restart(error=None, *, works=False, seconds=25, **figures):

@@ -43,8 +43,10 @@ def _explains(cause: str, kind: str) -> bool:
     return kind in _GUESSES and cause != "records_given_up"
 
 
-def explain_findings(findings: list[Finding], causes: Mapping[str, Cause], excused: Container[str]) -> list[Finding]:
-    """``causes`` are by reader. The groups of ``excused`` stand still because their handlers have asked for that."""
+def explain_findings(
+    findings: list[Finding], causes: Mapping[str, Cause], excused: Container[tuple[str, str]]
+) -> list[Finding]:
+    """``causes`` are by reader. ``excused`` has the (kind, group) that are what their programs have asked for."""
     lettered = {finding.name for finding in findings if finding.kind == "dead_letters"}
     repeats = [cause.finding for name, cause in causes.items() if name in lettered]
     failing = (finding for finding in findings if (finding.kind, finding.level) == ("jobs_fail", "error"))
@@ -52,9 +54,7 @@ def explain_findings(findings: list[Finding], causes: Mapping[str, Cause], excus
     explained = []
     for finding in findings:
         cause = causes.get(finding.name) if finding.subject in ("group", "queue") else None
-        if (finding.kind == "stuck" and finding.name in excused) or (
-            finding.kind == "records_given_up" and finding in repeats
-        ):
+        if (finding.kind, finding.name) in excused or (finding.kind == "records_given_up" and finding in repeats):
             continue
         if cause and _explains(cause.finding.kind, finding.kind):
             detail = f"{cause.finding.title}.{format_last_error(cause.error)} Its lag is {finding.records:,}."

@@ -83,6 +83,11 @@ def _list_counts(runner: RunnerStatus) -> list[int]:
     return [sum(instance.restarts for instance in runner.instances), *_sum_figures(runner).counts().values()]
 
 
+def has_run_to_end(runner: RunnerStatus) -> bool:
+    """Whether it has finished as a job does. A service that exits with 0 is still missed."""
+    return bool(runner.instances) and all(its.state == "finished" and its.runs_to_end for its in runner.instances)
+
+
 def measure_silence_s(runner: RunnerStatus) -> int:
     """For how long one of its handlers or loops has not returned."""
     return max((instance.silent_s for instance in runner.instances), default=0) if runner.state == "running" else 0

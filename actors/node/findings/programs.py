@@ -11,8 +11,10 @@ from logeion.admin_api.access import Need
 from logeion.console import jobs
 from logeion.console.time_slices import Recent, map_in_time_slices
 from logeion.findings.finding import Finding
+from logeion.progress.facts import Member
 
 from ...lanes.lane import LaneError
+from ...messages import GroupPositions
 from ...runtime.cluster.permissions import READ, TOPIC
 from ..monitor.program_reports import ProgramReports, Reported
 from ..monitor.service import Monitor
@@ -22,6 +24,7 @@ from .program_rules import (
     Problem,
     describe_silence,
     find_program_problems,
+    has_run_to_end,
     is_waiting_as_asked,
     measure_silence_s,
     report_problem,
@@ -101,7 +104,8 @@ class ProgramFindings:
             if problem.error and problem.error.group and problem.kind != "outbox_waits"
         }
         waiting = await self._list_groups_of(programs, is_waiting_as_asked)
-        excused = {group for group, _, runner in waiting if runner.error and runner.error.group == group}
+        excused = {("stuck", group) for group, _, runner in waiting if runner.error and runner.error.group == group}
+        excused |= {("no_consumer", group) for group, _, _ in await self._list_groups_of(programs, has_run_to_end)}
         for group, name, runner in await self._list_groups_of(programs, measure_silence_s):
             causes.setdefault(group, Cause(report_problem(name, describe_silence(runner), ""), ""))
         return explain_findings(findings, causes, excused)
@@ -112,8 +116,14 @@ class ProgramFindings:
         """(group, program, runner). A runner may name any group, so only those count that have a member of its own."""
         wanted = [(each.job.name, runner) for each in programs for runner in each.job.runners if is_wanted(runner)]
         groups = (await self._offsets.get_or_refresh()).groups if wanted else []
-        members = {(its.member.id.partition(".")[0], group.group) for group in groups for its in group.assignees}
+        members = {(member.id.partition(".")[0], group.group) for group in groups for member in _list_members(group)}
         return [(group, name, runner) for name, runner in wanted for owner, group in members if owner == name]
+
+
+def _list_members(group: GroupPositions) -> list[Member]:
+    """The present ones, or else the last."""
+    present = [assignee.member for assignee in group.assignees]
+    return present or [history.last_member for _, _, history in group.histories if history.last_member]
 
 
 def _report(judged: Judged, problem: Problem, viewer: Viewer) -> Finding:
