@@ -117,7 +117,7 @@ def run_consumer(
     member = Member(client, topics, group, handler, taken, letters)
     stop = stop or threading.Event()
     with member.consumer, contextlib.closing(letters), stop_on_sigterm(stop.set):
-        run_with_reconnects(f"the consumer of group {group!r}", database, member.run_steps, stop)
+        run_with_reconnects(f"the consumer of group {group!r}", database, member.run_steps, stop, group)
 
 
 def _complete_settings(group: str, given: dict[str, Any]) -> ConsumerSettings:

@@ -386,7 +386,7 @@ def _managed_connection(database: Any) -> Iterator[Sql]:
             sql.connection.close()
 
 
-def run_with_reconnects(what: str, database: Any, steps: Steps, stop: threading.Event | None) -> None:
+def run_with_reconnects(what: str, database: Any, steps: Steps, stop: threading.Event | None, group: str = "") -> None:
     """Runs ``steps`` to their end or until ``stop``. After a temporary error they begin again on a new connection.
 
     Raises the error once no step has succeeded for ``OUTAGE_S``.
@@ -411,6 +411,6 @@ def run_with_reconnects(what: str, database: Any, steps: Steps, stop: threading.
                 failing_s = clock.now() - outage.since
                 if not is_temporary(error) or failing_s > OUTAGE_S:
                     raise
-                troubles.note_error("", error)
+                troubles.note_error(group, error)
                 log.warning("%s tries again after %s: %s", what, type(error).__name__, error)
                 stop.wait(min(0.1 + failing_s, 2.0))

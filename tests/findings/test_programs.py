@@ -105,9 +105,11 @@ def test_many_failures_are_a_finding_although_retries_go_on():
 
 def test_an_outage_stays_a_finding_when_it_ends_a_relay():
     assert Program().live(6, DOWN, outage_s=60, failed=1).crash().live(6, DOWN, outage_s=3).kinds == ["handlers_fail"]
+    successor = Program().live(6, DOWN, outage_s=60, failed=1).crash()
+    assert successor.live(15).kinds == ["handlers_fail"] and successor.live(20).kinds == []
 
 
-def test_a_record_that_is_put_off_again_and_again_is_a_warning():
+def test_a_record_that_is_postponed_again_and_again_is_a_warning():
     [finding] = Program().live(6, LATER, overdue_s=30).judge()
     assert finding.level == "warning" and "RetryLaterError: 429" in finding.detail
 

@@ -148,7 +148,7 @@ def _find_failing_handlers(past: Sequence[RunnerStatus]) -> Iterator[Problem]:
     runner = past[-1]
     recent = [(each.at_ms, _sum_figures(each)) for each in past if each.at_ms > runner.at_ms - RECENT_MS]
     if _sum_figures(runner).outbox_s < OUTBOX_S:
-        yield from _find_outage(runner, [figures for _, figures in recent])
+        yield from _find_outage(past, [figures for _, figures in recent])
     periods = [_count_calls(recent, runner.at_ms - number * PERIOD_MS) for number in range(PERIODS)]
     failed = sum(its for its, _ in periods)
     if failed >= FAILURES and all(0 < its >= FAILING_SHARE * calls for its, calls in periods):
@@ -160,9 +160,11 @@ def _find_failing_handlers(past: Sequence[RunnerStatus]) -> Iterator[Problem]:
         yield Problem("records_given_up", "warning", "gives records up", detail, runner, "error")
 
 
-def _find_outage(runner: RunnerStatus, recent: Sequence[Figures]) -> Iterator[Problem]:
+def _find_outage(past: Sequence[RunnerStatus], recent: Sequence[Figures]) -> Iterator[Problem]:
     """A relay or ``run_consumer`` ends after a minute of outage, and its successor counts from zero."""
-    outage_s = max(figures.outage_s for figures in recent) if recent[-1].outage_s else 0
+    runner = past[-1]
+    restarts = {sum(its.restarts for its in each.instances) for each in past if each.at_ms > runner.at_ms - STAYED_MS}
+    outage_s = max(figures.outage_s for figures in recent) if recent[-1].outage_s or len(restarts) > 1 else 0
     if outage_s >= OUTAGE_S:
         detail = f"On {runner.host}, it has retried for {format_age(1000 * outage_s)}.{{}} "
         detail += "If that is an outage, the program goes on afterwards, and needs no restart."
