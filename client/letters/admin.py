@@ -7,6 +7,7 @@ import logging
 from logeion.wire import errors
 
 from ..admin import admin
+from ..arguments import with_argument_checks
 from ..topics import TopicName, topic_name_of
 from .listing import DeadLetter, newest_dead_letters
 from .redrive import Redrive, Redriven
@@ -16,6 +17,7 @@ LISTED = 100
 log: logging.Logger = logging.getLogger("logeion.client")
 
 
+@with_argument_checks
 class Admin(admin.Admin):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 

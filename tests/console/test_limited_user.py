@@ -125,6 +125,9 @@ def test_publishing_obeys_the_rights_and_never_falls_back_to_the_text(users: Use
     pid = next(actor["pid"] for actor in users.nodes.actors() if actor["id"] == "registry/1")
     os.kill(pid, signal.SIGSTOP)
     try:
+        # The signal must first reach the main thread. Until that one runs, the thread of the event loop still answers.
+        threads = Path(f"/proc/{pid}/task")
+        until(lambda: all("State:\tT" in file.read_text() for file in threads.glob("*/status")), WITHIN_S)
         assert (publish(), publish(value_base64="/w==")) == (503, 200)
     finally:
         with suppress(ProcessLookupError):  # its node may have ended it

@@ -150,8 +150,12 @@ def test_the_ready_file_leaves_the_users_json_alone(tmp_path, caplog):
     assert json.loads((tmp_path / "ready.json").read_text())["cluster_id"] == "id"
 
 
+# An outbox's sample has only a database.
+WITH_NODES = [file for file in sorted(SAMPLES.glob("*.tar.xz")) if "outbox" not in file.name]
+
+
 @pytest.mark.second_tier
-@pytest.mark.parametrize("file", sorted(SAMPLES.glob("*.tar.xz")), ids=lambda file: file.name)
+@pytest.mark.parametrize("file", WITH_NODES, ids=lambda file: file.name)
 def test_nothing_stays_of_the_data_of_a_release(file, tmp_path):
     unpack_sample(file, tmp_path)
     folders = [path.parent for path in tmp_path.rglob(NODES)]
