@@ -164,11 +164,14 @@ class RunnerStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def fit_report(status: RunnerStatus) -> RunnerStatus:
-    """The report, with shorter errors if readers would cut it off. That takes many instances with huge figures."""
+    """The report, with shorter errors or else fewer figures if readers would cut it off. That takes many instances."""
     if len(msgspec.json.encode(status)) <= REPORT_BYTES:
         return status
     first, *others = status.instances
-    return replace(status, instances=[first, *(replace(other, last_error=other.last_error[:10]) for other in others)])
+    others = [replace(other, last_error=other.last_error[:10]) for other in others]
+    if len(msgspec.json.encode(replace(status, instances=[first, *others]))) > REPORT_BYTES:
+        others = [replace(other, figures=None) for other in others]
+    return replace(status, instances=[first, *others])
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True):
