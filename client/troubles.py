@@ -26,9 +26,9 @@ POSTPONED_S = 10.0
 _NO_ASCII = re.compile(r"[^ -~]")
 
 # Whether a handler of this process has succeeded since the last report.
-has_succeeded = False
+has_succeeded: bool = False
 # The records that were given up at their first failure.
-given_up = 0
+given_up: int = 0
 # By group: the fields of its last error. The newest comes last.
 _errors: dict[str, dict[str, object]] = {}
 _waits: set[Wait] = set()

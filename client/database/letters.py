@@ -19,7 +19,8 @@ class Letters:
     """Of one member. Only the first letter needs the topic, and the permission for it."""
 
     def __init__(self, cluster: Cluster, group: str, topic: str) -> None:
-        self._group, self.topic = group, topic
+        self.topic: str = topic
+        self._group = group
         self._writer = LetterWriter(cluster, group)
         self._is_prepared = False
 

@@ -10,7 +10,7 @@ import pytest
 
 from logeion.admin_api.steering import Tree
 from logeion.cli.actors.tree_lines import format_tree_lines
-from logeion.client import telemetry
+from logeion.client import telemetry, troubles
 from logeion.client.figures import PAUSES, Reporter
 from logeion.console import jobs
 from logeion.console.jobs import Figures, InstanceStatus, RunnerStatus
@@ -73,6 +73,7 @@ def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatc
 
     for metric in telemetry.METRICS:
         monkeypatch.setattr(metric, "_totals" if isinstance(metric, telemetry.Counter) else "_sources", {})
+    troubles._forget_after_fork()  # the handlers of earlier tests
     pipe, source = tmp_path / "pipe", LagSource()
     reporter = Reporter(str(pipe), 0)
 
