@@ -414,6 +414,10 @@ class Consumer:
                             anew.progress.inherit_committed_offset(before.progress)
                         self._set_position(anew)
             self._raise_partition_error()
+            # Before the decoding: a partition that is no longer blocked may still have records in the handout.
+            if self.is_interrupted:
+                self.is_interrupted = False
+                break
             piece = Piece(bounded=bounded)
             if found := self.decode(piece, public):
                 return found
@@ -424,9 +428,6 @@ class Consumer:
                 return []
             if self.transactions.waits:
                 self._raise_if_held_up()
-            if self.is_interrupted:
-                self.is_interrupted = False
-                break
             self._arrived.clear()
             self._wanted.set()
             try:

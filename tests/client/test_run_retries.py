@@ -139,6 +139,17 @@ async def test_an_outage_makes_no_letter_and_few_calls_and_takes_bounded_memory(
     assert not letters.stored
 
 
+@on_a_fake_clock
+async def test_a_full_window_that_opens_again_and_again_leaves_the_backlog_unread(monkeypatch):
+    monkeypatch.setattr(mailboxes, "WINDOW_BITS", 1000)
+    broker, service = Broker(), Service(lambda record: record.offset % 3 == 0)
+    for _ in range(100):
+        broker.add("-" * 100)
+    async with running(records := broker.consume(), service):
+        await pass_time(30)
+        assert len(service.done) > 790 and records.reader.at(A).next_record < 10_000
+
+
 @pytest.mark.parametrize("by_key", [False, True])
 @on_a_fake_clock
 async def test_a_handler_that_skips_half_of_its_records_makes_ten_letters_at_most_in_an_outage(by_key, letters):
