@@ -447,8 +447,8 @@ class Handout[K, V]:
         before = self._consumer.at(tp)
         if before is not None and before.progress is progress:
             progress.ahead = progress.list_finished_records(progress.commit_base, before.epochs)
-            if not before.gone:
-                self.refetch_from(before, offset).progress = progress.without_records_from(offset)
+            position = before if before.gone else self.refetch_from(before, offset)  # gone: ``close`` has begun
+            position.progress = progress.without_records_from(offset)
 
     def _current_position_for(self, position: Position) -> Position | None:
         """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""

@@ -118,3 +118,7 @@ def test_a_planted_bug_of_sends_is_found(bug, monkeypatch):
     with pytest.raises(Violated, match=symptom):
         for seed in filter(has_sends, range(600)):
             run_seed(seed)
+
+
+def test_a_send_that_fails_while_another_task_closes_the_consumer_keeps_its_record_uncommitted():
+    run_seed(6702)
