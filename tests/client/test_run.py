@@ -190,10 +190,14 @@ def test_the_error_of_a_thread_ends_run_and_its_record_is_not_committed(client, 
     def handle(record):
         if record.value == 50:
             raise error
+        done.append(record.value)
 
+    done = []
     with client.consume(orders, group=orders.name, safe=False) as records, pytest.raises(type(error)) as raised:
         records.run(handle, concurrency=8)
-    assert raised.value is error and client.admin.group_offsets(orders.name)[orders.name, 0] == 25
+    assert raised.value is error and client.admin.group_offsets(orders.name)[orders.name, 0] <= 25
+    with client.consume(orders, group=orders.name, until="end") as records:
+        assert sorted([*done, *(record.value for record in records)]) == list(range(COUNT))
 
 
 def test_run_raises_without_a_thread_that_hangs_past_max_poll_interval(client, orders):
