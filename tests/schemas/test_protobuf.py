@@ -254,3 +254,54 @@ def test_a_payload_that_passes_the_check_is_one_that_googles_library_reads() -> 
             passed += 1
             json.dumps(order().decode(bytes(damaged)), allow_nan=False)
     assert 100 < passed < 900
+
+
+@cache
+def order_with_each_kind_of_field() -> Schema:
+    return proto(
+        'import "google/protobuf/timestamp.proto"; enum Kind { A = 0; B = 1; } '
+        "message Order { Customer customer = 1; repeated Customer others = 2; map<int32, Customer> by_id = 3; "
+        "Kind kind = 4; bytes photo = 5; google.protobuf.Timestamp paid_at = 6; repeated double sums = 7; } "
+        "message Customer { int64 id = 1; string name = 2; }"
+    )
+
+
+@pytest.mark.parametrize(
+    ("value", "said"),
+    [
+        ({"customer": []}, "field customer: [] is no message; write an object with its fields"),
+        ({"others": [{}, ""]}, 'field others[1]: "" is no message; write an object with its fields'),
+        ({"byId": {"7": []}}, "field byId.7: [] is no message; write an object with its fields"),
+        ({"by_id": {"x": {}}}, 'field by_id: the key "x" is no int32'),
+        ({"others": [{"id": "x"}]}, 'field others[0].id: "x" is no int64'),
+        ({"customer": {"age": 1}}, "field customer.age: Customer has no such field"),
+        ({"sums": 1}, "field sums: 1 is no list"),
+        ({"kind": []}, "field kind: [] is none of A, B"),
+        ({"photo": "!!"}, 'field photo: "!!" is no text in base64'),
+        ({"paid_at": 5}, "field paid_at: 5 is no Timestamp"),
+    ],
+)
+def test_json_that_does_not_fit_is_refused_with_its_field(value: object, said: str) -> None:
+    with pytest.raises(PayloadError) as refused:
+        order_with_each_kind_of_field().encode(value)
+    assert str(refused.value) == said
+
+
+def test_any_json_is_encoded_or_refused_with_a_field() -> None:
+    chance, schema = Random(1), order_with_each_kind_of_field()
+    names = ["customer", "others", "by_id", "kind", "photo", "paid_at", "sums", "id", "name", "7"]
+
+    def draw(depth: int) -> object:
+        if depth == 0 or chance.random() < 0.4:
+            return chance.choice([None, 1, 1.5, 2**70, "", "B", "7", "AAAA", "é"])
+        items = [draw(depth - 1) for _ in range(chance.randrange(3))]
+        return items if chance.random() < 0.4 else {chance.choice(names): item for item in items}
+
+    for _ in range(2_000):
+        value = {chance.choice(names): draw(3)}
+        try:
+            payload = schema.encode(value)
+        except PayloadError as error:
+            assert error.field, value
+        else:
+            assert schema.encode(schema.decode(payload)) == payload, value

@@ -15,7 +15,7 @@ from typing import Any, Self
 from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
-from google.protobuf.message import DecodeError, EncodeError
+from google.protobuf.message import DecodeError
 
 from ..compatibility import REASONS_MAX
 from ..errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, format_json_preview, shorten_text
@@ -26,6 +26,7 @@ from .built_in import load_built_in_file
 from .checking import Checker
 from .compiler import NO_FILES, candidate_import_names, check_nesting_depth, compile_with_protoc, declares_map_entries
 from .evolution import Evolution
+from .json_values import REFUSED, check_json_value, explain_refusal
 from .messages import FILE_NAME, Message, all_messages, messages_by_name
 from .options import CARRIER_FILE, build_option_carrier_file, rewrite_options_for_protoc
 from .positions import (
@@ -46,8 +47,6 @@ log: logging.Logger = logging.getLogger(__name__)
 _BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")
 # A decoded message takes up to 16 bytes for each field of its schema, also for those that are not set.
 _SLOTS_MAX = 5_000_000
-# What Google's library raises for a descriptor, or for a value, that it cannot take.
-_REFUSED = (json_format.Error, DecodeError, EncodeError, TypeError, ValueError, LookupError, OverflowError)
 _to_dict = partial(
     json_format.MessageToDict, always_print_fields_with_no_presence=True, preserving_proto_field_name=True
 )
@@ -141,7 +140,7 @@ class ProtobufSchema(Schema):
             self._meanings = candidate_messages_by_path(file, self._counting)
         except MissingExtraError:
             raise
-        except _REFUSED as error:
+        except REFUSED as error:
             raise InvalidSchemaError(f"the Protobuf schema is invalid: {shorten_text(str(error), 300)}") from None
 
     @cached_property
@@ -255,21 +254,22 @@ class ProtobufSchema(Schema):
         message = self._new_message(indexes, payload)
         try:
             message.ParseFromString(payload)
-        except (*_REFUSED, RecursionError) as error:
+        except (*REFUSED, RecursionError) as error:
             raise PayloadError(shorten_text(str(error), 300)) from None
         return message_to_json_value(message)
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         message = self._new_message(indexes)
-        if not isinstance(value, dict) and self.file.package != "google.protobuf":
-            raise PayloadError(f"{format_json_preview(value)} is no message; write an object with its fields")
+        types = AnyTypes(self._pool)
         try:
-            types = AnyTypes(self._pool)
+            check_json_value(value, message.DESCRIPTOR)
             json_format.ParseDict(value, message, descriptor_pool=types)
             types.unwrap_unknown_values(message)
             return bytes(message.SerializeToString(deterministic=True))
-        except (*_REFUSED, RecursionError) as error:
-            raise PayloadError(shorten_text(" ".join(str(error).split()), 300)) from None
+        except PayloadError:
+            raise
+        except (*REFUSED, RecursionError) as error:
+            raise explain_refusal(value, type(message), types, error) from None
 
     def message_descriptor(self, indexes: Sequence[int], payload: bytes | None = None) -> Any:
         """The library's description of the message at this path. Raises PayloadError."""
@@ -288,7 +288,7 @@ def message_to_json_value(message: Any) -> Any:
         except TypeError:  # an Any holds a type of another file
             types = AnyTypes(pool)
             return _to_dict(types.wrap_unknown_values(message), descriptor_pool=types)
-    except (*_REFUSED, RecursionError) as error:
+    except (*REFUSED, RecursionError) as error:
         raise PayloadError(shorten_text(str(error), 300)) from None
 
 
