@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from logeion.client.positions import Start
 
 _OF_JSON_PATH = re.compile(r"^\$\.|\[[\d*]*\]")
+# Python refuses to read a number with thousands of digits.
+_NUMBER = re.compile(r"\d{1,100}")
 _OPTIONS = (
     click.option(
         "--to", "end", metavar="end|N|@TIME",
@@ -121,7 +123,7 @@ def _parse_position(option: str, text: str, now_ms: int) -> Start:
 
     if text.startswith("@"):
         return Start("time", _parse_time(option, text, now_ms))
-    if text.isdecimal():
+    if _NUMBER.fullmatch(text):
         return Start("offset", int(text))
     if text == "end":
         return Start(text)
@@ -129,6 +131,6 @@ def _parse_position(option: str, text: str, now_ms: int) -> Start:
         raise click.UsageError(f"--to {text!r}: write end, an offset, or @TIME")
     if text == "start":
         return Start(text)
-    if text.startswith("-") and text[1:].isdecimal():
+    if text.startswith("-") and _NUMBER.fullmatch(text[1:]):
         return Start("last", int(text[1:]))
     raise click.UsageError(f"--from {text!r}: write start, end, an offset, -N for the last N, or @TIME")
