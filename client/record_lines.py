@@ -13,8 +13,10 @@ from __future__ import annotations
 import codecs
 import json
 from base64 import b64encode
+from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
-from typing import Any, NamedTuple
+from json.encoder import encode_basestring
+from typing import NamedTuple
 
 from logeion.wire.records import Record
 
@@ -33,49 +35,62 @@ class Decoded(NamedTuple):
 
     def to_json_text_record(self) -> Record:
         """The record with the JSON texts in place of the bytes."""
-        raw, texts = (
-            self.record,
-            {part: text.encode(errors="backslashreplace") for part, (_, text) in self.parts.items()},
-        )
+        raw, texts = self.record, json_by_part(self)
         return Record(raw.offset, raw.timestamp, texts.get("key", raw.key), texts.get("value", raw.value), raw.headers)
+
+
+def json_by_part(record: Record | Decoded) -> dict[str, bytes]:
+    """The JSON of the "key" and the "value", as far as they are decoded."""
+    parts = record.parts if isinstance(record, Decoded) else {}
+    return {part: text.encode(errors="backslashreplace") for part, (_, text) in parts.items()}
 
 
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
+def encode_json_lines(topic: str, partition: int, records: Iterable[Record | Decoded]) -> bytes:
+    """The content of a file with these records."""
+    lines = [format_json_line(topic, partition, record) for record in records]
+    return "\n".join([*lines, ""]).encode(errors="backslashreplace")
+
+
 def format_json_line(topic: str, partition: int, record: Record | Decoded) -> str:
     """The record as JSON, without a line end."""
     record, decoded = record[:2] if isinstance(record, Decoded) else (record, {})
-    shown: dict[str, Any] = {
-        "topic": topic,
-        "partition": partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "time": format_iso_time(record.timestamp),
-        "key": None,
-        "value": None,
-        "headers": [],
-    }
-    exact: dict[str, Any] = {}
-    for name, content in (("key", record.key), ("value", record.value)):
-        if content is not None and name in decoded:
-            exact[name + "_schema_id"], text = decoded[name]
-            shown[name], exact[name + "_base64"] = json.loads(text), _encode_base64(content)
-        elif content is not None:
-            try:
-                shown[name] = content.decode()
-            except UnicodeDecodeError:
-                shown[name] = decode_text(content)
-                exact[name + "_base64"] = _encode_base64(content)
-    if record.headers:
-        headers = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
-        shown["headers"] = [[decode_text(name), decode_text(content)] for name, content in headers]
-        if not all(_is_valid_utf8(name) and (content is None or _is_valid_utf8(content)) for name, content in headers):
-            exact["headers_base64"] = [
-                [_encode_base64(name), None if content is None else _encode_base64(content)]
-                for name, content in headers
-            ]
-    return _encode(shown | exact if exact else shown)
+    key, exact_key = _format_part("key", record.key, decoded)
+    value, exact_value = _format_part("value", record.value, decoded)
+    headers, exact_headers = _format_headers(record) if record.headers else ("[]", "")
+    time = format_iso_time(record.timestamp)
+    return (
+        f'{{"topic": {encode_basestring(topic)}, "partition": {partition}, "offset": {record.offset}, '
+        f'"timestamp": {record.timestamp}, "time": {"null" if time is None else encode_basestring(time)}, '
+        f'"key": {key}, "value": {value}, "headers": {headers}{exact_key}{exact_value}{exact_headers}}}'
+    )
+
+
+def _format_part(name: str, content: bytes | None, decoded: dict[str, tuple[int | str, str]]) -> tuple[str, str]:
+    """The JSON that shows a key or value, and the further fields that have its exact bytes."""
+    if content is None:
+        return "null", ""
+    if name in decoded:
+        schema_id, shown = decoded[name]
+        exact = f', "{name}_schema_id": {schema_id if isinstance(schema_id, int) else encode_basestring(schema_id)}'
+    else:
+        try:
+            return encode_basestring(content.decode()), ""
+        except UnicodeDecodeError:
+            shown, exact = _encode(decode_text(content)), ""
+    return shown, f'{exact}, "{name}_base64": "{_encode_base64(content)}"'
+
+
+def _format_headers(record: Record) -> tuple[str, str]:
+    """As ``_format_part``."""
+    headers = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
+    shown = _encode([[decode_text(name), decode_text(content)] for name, content in headers])
+    if all(_is_valid_utf8(name) and (content is None or _is_valid_utf8(content)) for name, content in headers):
+        return shown, ""
+    exact = [[_encode_base64(name), None if content is None else _encode_base64(content)] for name, content in headers]
+    return shown, f', "headers_base64": {_encode(exact)}'
 
 
 def format_iso_time(timestamp_ms: int) -> str | None:

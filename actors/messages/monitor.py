@@ -69,10 +69,14 @@ class SearchLog(Message, frozen=True, kw_only=True):
 
 
 class LogSearched(Message, frozen=True, kw_only=True):
-    """Node to Node: the result, and the partition's high watermark."""
+    """Node to Node: the result, and the offset at which this kind of search ends in the partition.
+
+    ``open_from`` is the first offset of the oldest open transaction, or -1. Older releases do not tell it.
+    """
 
     found: Found
     end: int
+    open_from: int | None = None
 
 
 class LimitReached(Message, frozen=True, kw_only=True):

@@ -91,15 +91,12 @@ class DecodeParts(ForUser, frozen=True, kw_only=True):
     """Node to its registry: decode these keys and values, each with the header that may name its schema.
 
     ``cut`` limits the characters of each. A schema of several subjects is named by one of ``subjects``, if possible.
-    With ``field``, the text of a part that lacks this field is empty. ``contains`` does the same for a text.
+    Without a ``cut``, all parts are decoded in full, or the question is refused.
     """
 
     parts: list[tuple[bytes, bytes | None]]
     subjects: list[str]
-    cut: int
-    field: str = ""
-    equals: str | None = None
-    contains: str = ""
+    cut: int | None
 
 
 class DecodedPart(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,6 +104,7 @@ class DecodedPart(msgspec.Struct, frozen=True, kw_only=True):
 
     subject: str
     version: int
+    schema_id: int | str
     text: str
     problem: str
 

@@ -11,12 +11,12 @@ from .. import messages as m
 from ..runtime.cluster.permissions import Permissions
 from .calls import permits_reading_subject
 from .checkers import Checkers
-from .errors import Code, RegistryError
+from .errors import RegistryError
 from .jobs import Decode, Encode, Lay
 from .registry import Registry
 from .store import LATEST, LEVEL, Store
 
-# How many schemas the parts of one request are decoded by.
+# How many schemas the previews of one request are decoded by.
 SCHEMAS_MAX = 50
 
 
@@ -90,10 +90,8 @@ async def decode_keys_and_values(
             continue
         if store.versions_by_identity(framed.schema_id):
             by_schema.setdefault(framed.schema_id, {})[place] = framed
-    if question.field and len(by_schema) > SCHEMAS_MAX:
-        raise RegistryError(Code.TOO_LARGE, f"they name more than {SCHEMAS_MAX} schemas")
     parts = {}
-    for schema_id, frames in list(by_schema.items())[: None if question.contains else SCHEMAS_MAX]:
+    for schema_id, frames in list(by_schema.items())[: None if question.cut is None else SCHEMAS_MAX]:
         # The schema may also have been deleted during an earlier job.
         if not (
             versions := [
@@ -106,14 +104,15 @@ async def decode_keys_and_values(
         )
         try:
             sources, framed_parts = store.collect_schema_sources(version.content), list(frames.values())
-            job = Decode(sources, framed_parts, question.cut, question.field, question.equals, question.contains)
-            results = await checkers.run_job(job)
+            results = await checkers.run_job(Decode(sources, framed_parts, question.cut))
         except RegistryError as error:
-            if question.field or question.contains:
-                raise  # an empty text would say that the field or text is missing
+            if question.cut is None:
+                raise  # a search would miss these records, and a download would have them in another form
             results = [("", str(error))] * len(frames)
         for place, (text, problem) in zip(frames, results, strict=True):
-            parts[place] = m.DecodedPart(subject=version.subject, version=version.number, text=text, problem=problem)
+            parts[place] = m.DecodedPart(
+                subject=version.subject, version=version.number, schema_id=schema_id, text=text, problem=problem
+            )
     return m.PartsDecoded(parts=parts)
 
 

@@ -6,17 +6,14 @@ Each ``run`` raises ``SchemaError``. A list of sources has the schema last, behi
 from __future__ import annotations
 
 import hashlib
-import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from logeion.admin_api.contains import has_text
-from logeion.admin_api.fields import json_field_matches
 from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, find_incompatibilities, parse_schema
 from logeion.schemas.framing import Framed
 from logeion.schemas.json_input import make_json_to_wire_encoder
 from logeion.schemas.limits import check_schema_size
-from logeion.schemas.showing import diff_lines, format_schema_lines
+from logeion.schemas.showing import diff_lines, format_decoded_json, format_schema_lines
 
 from ..messages import SchemaSource
 
@@ -148,27 +145,21 @@ class Lay:
 class Decode:
     """For each key or value: the first ``cut`` + 1 characters of its JSON, or else why it does not fit the schema.
 
-    A reason beside JSON is a warning. JSON that lacks the ``field``, or the text ``contains``, is left out.
+    A reason beside JSON is a warning. Without a ``cut``, the JSON is whole.
     """
 
     sources: list[SchemaSource]
     frames: list[Framed]
-    cut: int
-    field: str = ""
-    equals: str | None = None
-    contains: str = ""
+    cut: int | None
 
     def run(self) -> list[tuple[str, str]]:
         schema, results = parsed.get_or_parse(self.sources), []
+        end = None if self.cut is None else self.cut + 1
         for framed in self.frames:
             try:
                 payload, indexes = framed.payload_and_indexes(schema.format, schema.message_index_paths)
-                text = json.dumps(schema.decode(payload, indexes), ensure_ascii=False)
-                if self.field and not json_field_matches(text.encode(errors="replace"), self.field, self.equals):
-                    text = ""
-                if self.contains and not has_text(text.encode(errors="backslashreplace"), self.contains):
-                    text = ""
-                text = text[: self.cut + 1].encode(errors="backslashreplace").decode()
+                text = format_decoded_json(schema.decode(payload, indexes))[:end]
+                text = text.encode(errors="backslashreplace").decode()
                 results.append((text, schema.ambiguity_warning(payload, indexes)))
             except PayloadError as error:
                 results.append(("", str(error)))

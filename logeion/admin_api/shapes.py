@@ -44,7 +44,7 @@ class Shown(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
 class ShownRecord(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One record. ``note`` describes a marker, or a batch that cannot be read.
 
-    ``transaction`` is ``committed``, ``aborted``, or ``unstable`` from the last stable offset on.
+    ``transaction`` is ``aborted``; or else ``committed``, and ``unstable`` from the last stable offset on.
     """
 
     partition: int
@@ -62,9 +62,9 @@ class Search(Selection, frozen=True, kw_only=True):
     """A search for up to ``limit`` records of one partition, at the offsets from ``low`` to below ``high``.
 
     ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
-    Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all. With ``field``, a value
-    must have that field or may name a schema; the node that asks then decodes the value. That node also decodes up to
-    ``undecided_max`` records beyond ``limit``, of which only a schema tells whether they have the text ``contains``.
+    Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all. The node that asks decodes
+    them, and so takes up to ``undecided_max`` records beyond ``limit``, of which only a schema tells whether they
+    match. It compares decoded keys with ``key`` only if it says ``decodes_key``; older releases do not.
     """
 
     partition: int
@@ -76,15 +76,18 @@ class Search(Selection, frozen=True, kw_only=True):
     share: float = 1.0
     whole_bytes: int = 0
     undecided_max: int = 0
+    decodes_key: bool = False
 
 
 class Found(msgspec.Struct, kw_only=True):
     """The result of a search, in its direction. The offsets from ``low`` to below ``high`` are not searched yet.
 
     ``by_field`` says that the search has obeyed ``Search.field``, which older releases do not know.
-    Without ``by_text`` it has compared only raw bytes. ``undecided`` has the offsets of the records that may lack the
-    text. ``too_large`` counts such records that were left out. Without ``by_selection`` it has ignored the key, the
-    timestamps and ``committed``.
+    Without ``by_text`` it has compared only raw bytes. Without ``by_selection`` it has ignored the key, the timestamps
+    and ``committed``. Without ``by_decoded_key`` it has left out the keys that only their schema makes equal.
+
+    ``unsure`` counts the records of which only a schema tells whether they match, and ``too_large`` those of that kind
+    that were left out. ``undecided`` has the offsets of the records that may lack the text.
     """
 
     low: int
@@ -97,6 +100,8 @@ class Found(msgspec.Struct, kw_only=True):
     undecided: list[int] = []
     too_large: int = 0
     by_selection: bool = False
+    by_decoded_key: bool = False
+    unsure: int = 0
 
 
 class RecentProducer(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -5,10 +5,11 @@ from __future__ import annotations
 import bisect
 import codecs
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
-from logeion.admin_api.selection import Whole, schema_framed_parts, searchable_parts
+from logeion.admin_api.selection import Whole, count_record_bytes, schema_framed_parts
 from logeion.admin_api.shapes import Found, Search, Shown, ShownRecord
 from logeion.log.reading.view import ByteRange
 from logeion.wire.batch import BatchHeader, read_header, verify_crc
@@ -30,7 +31,14 @@ Fate = Callable[[ByteRange, BatchHeader], str]
 
 def begin_search(wanted: Search) -> Found:
     """The result before any offset is searched."""
-    return Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True, by_selection=True)
+    return Found(
+        low=wanted.low,
+        high=wanted.high,
+        by_field=bool(wanted.field),
+        by_text=True,
+        by_selection=True,
+        by_decoded_key=True,
+    )
 
 
 def search_records(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = None) -> Found:
@@ -53,8 +61,7 @@ def search_records(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found |
 
 
 def _has_reached_limit(found: Found, wanted: Search) -> bool:
-    undecided = len(found.undecided)
-    return len(found.records) - undecided >= wanted.limit or 0 < wanted.undecided_max <= undecided
+    return len(found.records) - found.unsure >= wanted.limit or 0 < wanted.undecided_max <= found.unsure
 
 
 def _last_batch_in_range(batch_at: BatchAt, low: int, high: int) -> ByteRange | None:
@@ -95,32 +102,51 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
         is_hidden = wanted.committed or wanted.has_content_filter
     else:
         is_hidden = wanted.committed and transaction == "aborted"
-    decodes_text, decodes_field = bool(wanted.undecided_max), bool(wanted.whole_bytes)
+    may_match = partial(
+        wanted.may_match,
+        decodes_key=wanted.decodes_key,
+        decodes_text=bool(wanted.undecided_max),
+        decodes_field=bool(wanted.whole_bytes),
+    )
+    likely = {record.offset for record in ([] if is_hidden else wanted.narrow_unless_framed(records))}
     cost = 0
     for record in reversed(records) if wanted.backward else records:
-        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, searchable_parts(record)))
+        cost += RECORD_COST + HEADER_COST * len(record.headers) + count_record_bytes(record)
         if not found.low <= record.offset < found.high:
             continue
-        if not is_hidden and wanted.may_match(record, decodes_text=decodes_text, decodes_field=decodes_field):
-            visible = _format_record(record, header, transaction, wanted)
-            visible = _attach_raw_bytes(visible, record, wanted, found) if wanted.whole_bytes else visible
-            undecided = decodes_text and not wanted.has_raw_text(record, decodes=True)
-            lacks_room = any(part and part.problem for part in (visible.key, visible.value))
-            if lacks_room and found.records and (wanted.field or undecided or found.undecided):
-                # This record is the first of the next search.
-                _mark_range_searched(found, wanted, record.offset + 1, record.offset)
-                return BUDGET
-            if undecided and lacks_room:
-                found.too_large += 1
-            else:
-                found.records.append(visible)
-                found.undecided += [record.offset] * undecided
+        if (
+            record.offset in likely
+            and may_match(record)
+            and not _add_record(record, _format_record(record, header, transaction, wanted), wanted, found)
+        ):
+            # This record is the first of the next search.
+            _mark_range_searched(found, wanted, record.offset + 1, record.offset)
+            return BUDGET
         found.searched += 1
         if _has_reached_limit(found, wanted):
             _mark_range_searched(found, wanted, record.offset, record.offset + 1)
             return cost
     _mark_range_searched(found, wanted, header.base_offset, header.next_offset)
     return cost
+
+
+def _add_record(record: Record, visible: ShownRecord, wanted: Search, found: Found) -> bool:
+    """Add a record that may match. False if it must wait for the next search, which has room for its bytes."""
+    visible = _attach_raw_bytes(visible, record, wanted, found) if wanted.whole_bytes else visible
+    key, value = visible.key, visible.value
+    lacks_text = bool(wanted.undecided_max and wanted.contains) and not wanted.has_raw_text(record, decodes=True)
+    deciding = [key] * (lacks_text or not wanted.has_raw_key(record)) + [value] * (lacks_text or bool(wanted.field))
+    unsure = bool(wanted.undecided_max) and any(part and (part.whole or part.problem) for part in deciding)
+    lacks_room = any(part and part.problem for part in (key, value))
+    if lacks_room and found.records and (wanted.field or unsure or found.unsure):
+        return False
+    if unsure and any(part and part.problem for part in deciding):
+        found.too_large += 1
+    else:
+        found.records.append(visible)
+        found.unsure += unsure
+        found.undecided += [record.offset] * lacks_text
+    return True
 
 
 def _read_whole_batch(batch: ByteRange) -> memoryview:
@@ -180,7 +206,7 @@ def format_bytes_preview(data: bytes | None, cut: int) -> Shown | None:
         return None
     start, shortened = data[:cut], len(data) > cut
     try:
-        text = codecs.getincrementaldecoder("utf-8")().decode(start, final=not shortened)
+        text = "\0" if b"\0" in start else codecs.utf_8_decode(start, "strict", not shortened)[0]
     except UnicodeDecodeError:
         text = "\0"
     binary = "\0" in text

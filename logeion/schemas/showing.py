@@ -1,4 +1,4 @@
-"""Schemas for people: laid out in lines, and the difference between two of them. Pure."""
+"""Schemas for people: laid out in lines, the difference between two of them, and the values that they decode. Pure."""
 
 from __future__ import annotations
 
@@ -9,6 +9,13 @@ from typing import Any
 WIDTH = 100
 # The unchanged lines that are shown around a change.
 CONTEXT = 3
+
+_encode = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def format_decoded_json(value: Any) -> str:
+    """A decoded key or value, as the commands and the console show it and search it."""
+    return _encode(value)
 
 
 def format_schema_lines(format: str, text: str) -> list[str]:

@@ -23,10 +23,13 @@ from logeion.admin_api.selection import Selection
 from logeion.cli.kit.common import TIMEOUT
 from logeion.client.consumer.consumer import LATEST
 from logeion.client.consumer.open_transactions import TransactionWatch
+from logeion.schemas import parse_schema
+from logeion.schemas.framing import encode_schema_prefix
 from logeion.wire.records import Record
 from tests.cli import test_usage
 from tests.cli.terminals import Session
 from tests.harness.broker import running_broker
+from tests.harness.command import run_logeion
 from tests.harness.in_process import records
 from tests.harness.polling import until
 
@@ -34,6 +37,8 @@ KEYS = ["ada", "adam", "bob", "Köln", ""]
 CITIES = ["Köln", "Bonn", 'a"b', "ada"]
 BASE_MS = 1_700_000_000_000
 KEEP = {"retention.ms": "-1"}
+KEY_SCHEMA = json.dumps({"type": "record", "name": "Key", "fields": [{"name": "name", "type": "string"}]})
+API_NAMES = {"from": "offset", "to": "end_offset", "since": "time_ms", "until": "end_time_ms"}
 
 
 class Row(NamedTuple):
@@ -44,6 +49,7 @@ class Row(NamedTuple):
     value: str | None
     header: str | None
     committed: bool
+    framed_key: bytes | None = None  # the bytes of a key with a schema; ``key`` is then its JSON
 
 
 @pytest.fixture(scope="module")
@@ -70,8 +76,12 @@ def run(broker, capsys, monkeypatch):
     return command
 
 
-def write_rows(client, topic, chance, *, keyed):
-    """Runs of plain records, and committed and aborted transactions."""
+def show_key(name):
+    return json.dumps({"name": name}, ensure_ascii=False)
+
+
+def write_rows(client, topic, chance, *, keyed, key_schema_id=None):
+    """Runs of plain records, and committed and aborted transactions. With an id, half of the keys have a schema."""
     rows = []
     with client.producer() as plain, client.producer(transactional_id=topic) as transactional:
         for fate in chance.sample(["plain", "commit", "abort"] * 2, 6):
@@ -81,6 +91,12 @@ def write_rows(client, topic, chance, *, keyed):
             sent = []
             for _ in range(chance.randint(3, 12)):
                 key = chance.choice(KEYS if keyed else [*KEYS, None, None])
+                framed = None
+                if key_schema_id and key is not None and chance.random() < 0.5:
+                    framed = encode_schema_prefix(key_schema_id) + parse_schema("AVRO", KEY_SCHEMA).encode(
+                        {"name": key}
+                    )
+                    key = show_key(key)
                 content = {"to": {"city": chance.choice(CITIES)}, "n": chance.choice([1, 1.0, 2])}
                 value = json.dumps(content, ensure_ascii=chance.random() < 0.5)
                 value = value if keyed else chance.choice([value, value, value, "Bonn, no JSON", None])
@@ -89,12 +105,12 @@ def write_rows(client, topic, chance, *, keyed):
                 future = producer.send(
                     topic,
                     None if value is None else value.encode(),
-                    None if key is None else key.encode(),
+                    framed or (None if key is None else key.encode()),
                     headers=[("via", header.encode())] if header else [],
                     partition=partition,
                     timestamp_ms=stamp,
                 )
-                sent.append((future, Row(partition, -1, stamp, key, value, header, fate != "abort")))
+                sent.append((future, Row(partition, -1, stamp, key, value, header, fate != "abort", framed)))
             rows += [row._replace(offset=future.result(30).offset) for future, row in sent]
             if fate != "plain":
                 (producer.commit_transaction if fate == "commit" else producer.abort_transaction)()
@@ -115,11 +131,11 @@ def wait_for_markers(broker, topic):
     until(lambda: count("read_committed") == count(), 30, "the markers", pause_s=0.05)
 
 
-def draw_topic(broker, client, topic, chance, *, compacts):
+def draw_topic(broker, client, topic, chance, *, compacts, key_schema_id=None):
     client.admin.create_topic(topic, partitions=3, configs=KEEP)
-    rows = write_rows(client, topic, chance, keyed=True)
+    rows = write_rows(client, topic, chance, keyed=True, key_schema_id=key_schema_id)
     rows = compact_topic(broker, client, topic, rows) if compacts else rows
-    rows += write_rows(client, topic, chance, keyed=False)
+    rows += write_rows(client, topic, chance, keyed=False, key_schema_id=key_schema_id)
     wait_for_markers(broker, topic)
     return sorted(rows)
 
@@ -173,35 +189,62 @@ def places(lines):
     return [(line["partition"], line["offset"]) for line in map(json.loads, lines.splitlines())]
 
 
+@pytest.fixture(scope="module")
+def key_schema_id(broker, tmp_path_factory):
+    path = tmp_path_factory.mktemp("schema") / "key.avsc"
+    path.write_text(KEY_SCHEMA)
+    assert run_logeion("schema", "register", "drawn-key", str(path), "-b", broker.bootstrap).returncode == 0
+    return httpx.get(f"http://{broker.admin}/api/subject?name=drawn-key", timeout=60).json()["id"]
+
+
+def ask_console(http, topic, wanted, committed):
+    """What the page lists, what its download has, and its command. The page asks for all three with one query."""
+    query = {API_NAMES.get(name, name): value for name, value in wanted.items()}
+    query |= {"topic": topic, "committed": committed}
+    pages = [
+        http.get("/api/records", params=query | {"limit": 500, "order": order}).raise_for_status().json()
+        for order in ("oldest", "newest")
+    ]
+    oldest, newest = (
+        sorted((each["partition"], each["offset"]) for each in page["records"] if not each["note"]) for page in pages
+    )
+    assert oldest == newest and not any(page["more"] or page["problems"] for page in pages), query
+    answer = http.get("/api/download", params=query | {"summary": True}).raise_for_status()
+    *lines, summary = answer.text.splitlines(keepends=True)
+    assert (json.loads(summary)["records"], json.loads(summary)["error"]) == (len(lines), ""), query
+    assert places("".join(lines)) == oldest, query
+    options = pages[0]["consume_options"].items()
+    words = [word for name, value in options for word in ([name] if value is True else [name, value])]
+    return pages[0], lines, json.loads(summary)["problems"], words
+
+
 # All but the first topic wait for a compaction.
 @pytest.mark.second_tier
 @pytest.mark.parametrize("number", [1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 6))])
-def test_each_tool_returns_what_a_plain_filter_returns(broker, client, run, number):
+def test_each_tool_returns_what_a_plain_filter_returns(broker, client, run, key_schema_id, number):
     chance, topic = random.Random(number), f"drawn-{number}"
-    rows, matches = draw_topic(broker, client, topic, chance, compacts=number > 1), 0
-    names = {"from": "offset", "to": "end_offset", "since": "time_ms", "until": "end_time_ms"}
+    rows, matches = draw_topic(broker, client, topic, chance, compacts=number > 1, key_schema_id=key_schema_id), 0
+    framed_keys = sorted({row.key for row in rows if row.framed_key})
     with httpx.Client(base_url=f"http://{broker.admin}", timeout=60) as http:
         for turn in range(12):
             wanted, committed = draw_selection(chance), chance.random() < 0.5
+            if turn % 4 == 0:
+                wanted["key"] = chance.choice(framed_keys)
             expected = [row for row in rows if passes(row, wanted, committed)]
             matches += len(expected)
             flags = [f"--{name}={value}" for name, value in wanted.items()] + ["--uncommitted"] * (not committed)
             out, _ = run("consume", topic, "-o", "json", *flags)
             assert sorted(places(out)) == [row[:2] for row in expected], flags
 
+            page, lines, problems, words = ask_console(http, topic, wanted, committed)
+            assert places("".join(lines)) == [row[:2] for row in expected], flags
+            assert not problems and not page["open_transactions"]
+            assert sorted(run("consume", topic, *words)[0].splitlines(keepends=True)) == sorted(lines), words
+
             lasts = [row for at in range(3) for row in [row for row in expected if row.partition == at][-4:]]
             newest = sorted(lasts, key=lambda row: (row.timestamp, row.partition, row.offset))[-4:]
             out, _ = run("consume", topic, "-o", "json", "--tail", 4, *flags)
             assert places(out) == [row[:2] for row in newest], flags
-
-            query = {names.get(name, name): value for name, value in wanted.items()}
-            query |= {"topic": topic, "committed": committed}
-            download = http.get("/api/download", params=query).raise_for_status().text
-            assert places(download) == [row[:2] for row in expected], flags
-            for order in ("oldest", "newest"):
-                page = http.get("/api/records", params=query | {"limit": 500, "order": order}).raise_for_status().json()
-                shown = [(each["partition"], each["offset"]) for each in page["records"] if not each.get("note")]
-                assert (sorted(shown), page["more"]) == ([row[:2] for row in expected], False), flags
 
             if turn % 3 == 0:
                 run("topic", "copy", topic, f"{topic}-{turn}", *flags)
@@ -214,9 +257,102 @@ def test_each_tool_returns_what_a_plain_filter_returns(broker, client, run, numb
     assert matches > 20
 
 
+@pytest.mark.second_tier
+@pytest.mark.parametrize("number", [1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 6))])
+def test_each_tool_names_the_open_transaction_that_holds_records_back(broker, client, run, key_schema_id, number):
+    chance, topic = random.Random(-number), f"held-{number}"
+    rows = draw_topic(broker, client, topic, chance, compacts=False, key_schema_id=key_schema_id)
+    at = chance.randrange(3)
+    with (
+        client.producer(transactional_id=f"{topic}-open") as producer,
+        httpx.Client(base_url=f"http://{broker.admin}", timeout=60) as http,
+    ):
+        producer.begin_transaction()
+        first = producer.send(topic, b"Bonn", partition=at, timestamp_ms=BASE_MS).result(30).offset
+        rows.append(Row(at, first, BASE_MS, None, "Bonn", None, False))
+        rows = sorted(rows + write_rows(client, topic, chance, keyed=False, key_schema_id=key_schema_id))
+        held = [{"partition": at, "offset": first}]
+
+        def others_have_ended():
+            page = http.get("/api/records", params={"topic": topic, "committed": True}).json()
+            return page["open_transactions"] == held
+
+        until(others_have_ended, 30, "the markers")
+        filters = {
+            name: value for name, value in draw_selection(chance).items() if name in ("key", "contains", "until")
+        }
+        for wanted, committed, is_held in (
+            (filters, True, True),
+            (filters, False, False),
+            (filters | {"to": first, "partition": at}, True, False),
+            (filters | {"partition": (at + 1) % 3}, True, False),
+        ):
+            page, lines, problems, words = ask_console(http, topic, wanted, committed)
+            readable = [row for row in rows if not (is_held and row.partition == at and row.offset >= first)]
+            assert places("".join(lines)) == [row[:2] for row in readable if passes(row, wanted, committed)], words
+            out, said = run("consume", topic, *words, "--timeout", 2 if is_held else 60, code=TIMEOUT if is_held else 0)
+            assert sorted(out.splitlines(keepends=True)) == sorted(lines), words
+            named = f"{topic}[{at}] has an open transaction at offset {first}"
+            assert (named in said, named in "".join(problems)) == (is_held, is_held), words
+            assert page["open_transactions"] == held * is_held
+        producer.abort_transaction()
+        # A download waits for the marker.
+        lines = http.get("/api/download", params={"topic": topic, "committed": True}).text
+        assert places(lines) == [row[:2] for row in rows if row.committed]
+
+
+@pytest.mark.parametrize(
+    ("typed", "shown", "finds"),
+    [
+        ('{"id": 7}', '{"id": 7}', True),
+        ('{"id":7}', '{"id": 7}', True),
+        ('{"id": 70}', '{"id": 7}', False),
+        ('"Köln"', '"Köln"', True),
+        ("Köln", '"Köln"', True),
+        ("12", "12", True),
+        ("1", "12", False),
+        ("00 00 00 00 01 18", "12", True),
+        ("[" * 100_000, "12", False),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_a_key_with_a_schema_is_found_as_it_is_shown(typed, shown, finds):
+    async def decode(some):
+        return [{"key": shown.encode()} for _ in some]
+
+    record = Record(key=encode_schema_prefix(1) + b"\x18")
+    assert asyncio.run(Selection(key=typed).select_records([record], decode)) == [record] * finds
+
+
+@pytest.mark.second_tier
+def test_a_huge_count_or_offset_means_all_or_is_refused(client, run):
+    client.admin.create_topic("few")
+    with client.producer() as producer:
+        producer.send("few", b"only")
+    for huge in (10**9, 2**63, 10**30):
+        for flags in (
+            ["--tail", huge],
+            ["--tail", huge, "--contains", "o"],
+            ["-n", huge],
+            ["--from", -huge],
+            ["--to", huge],
+        ):
+            assert run("consume", "few", *flags)[0] == "only\n", flags
+        assert "is not between 0 and 1" in run("consume", "few", "--from", huge, code=1)[1]
+        assert run("topic", "copy", "few", f"few-{huge}", "--from", -huge, "--to", huge)[0].startswith("1 record")
+    for option in ("--tail=", "-n", "--from=", "--from=-", "--to="):
+        assert "Traceback" not in run("consume", "few", option + "9" * 5000, code=2)[1]
+
+
 def as_copied(row):
     key, value = (None if text is None else text.encode() for text in (row.key, row.value))
-    return row.partition, row.timestamp, key, value, [("via", row.header.encode())] if row.header else []
+    return (
+        row.partition,
+        row.timestamp,
+        row.framed_key or key,
+        value,
+        [("via", row.header.encode())] if row.header else [],
+    )
 
 
 TEXT = st.text('aö"\\/?: 0\n😀', max_size=4)
@@ -238,7 +374,9 @@ def test_the_fast_filter_loses_no_match(some, selection):
     narrowed = [record for record in selection.narrow_records(some) if selection.matches(record, {})]
     assert narrowed == [record for record in some if selection.matches(record, {})]
     assert narrowed == [
-        record for record in some if selection.may_match(record, decodes_text=False, decodes_field=False)
+        record
+        for record in some
+        if selection.may_match(record, decodes_key=False, decodes_text=False, decodes_field=False)
     ]
 
 

@@ -347,12 +347,14 @@ def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http
         assert sorted(found) == wanted
     for bad in ("equals=7", f"field={'0.' * 16}0"):
         assert http.get(f"/api/records?topic={topic}&{bad}").status_code == 400
-    # The registry refuses this number of schemas. The download must not look complete then.
-    ids = [users.registry().register(f"many-{number}", record(f"R{number}"))["id"] for number in range(51)]
-    many = filled(users, [encode_schema_prefix(number) for number in ids], 1)
-    assert "50 schemas" in http.get(f"/api/records?topic={many}&field=id").json()["error"]
-    with pytest.raises(httpx.RemoteProtocolError):
-        lines(http, topic=many, field="id")
+    # A list previews only 50 schemas, but a search and a download decode by all.
+    schemas = [record(f"R{number}", "id") for number in range(51)]
+    ids = [users.registry().register(f"many-{number}", schema)["id"] for number, schema in enumerate(schemas)]
+    until(lambda: http.get("/api/subject?name=many-50").status_code == 200, WITHIN_S)
+    many = filled(users, [encode_schema_prefix(number) + encode({"id": 7}) for number in ids], 1)
+    assert len(http.get(f"/api/records?topic={many}&field=id&limit=99").json()["records"]) == 51
+    assert [line["value"] for line in lines(http, topic=many, field="id")] == [{"id": 7}] * 51
+    assert "value_schema_id" not in lines(http, topic=many, raw=True)[0]
 
 
 def test_a_large_binary_record_is_downloaded_up_to_a_limit(users: Users, http: httpx.Client) -> None:
@@ -364,6 +366,10 @@ def test_a_large_binary_record_is_downloaded_up_to_a_limit(users: Users, http: h
     assert line["value"] == "€" * 9_000 + "\\xff" * 2**22 and base64.b64decode(line["value_base64"]) == value
     with pytest.raises(httpx.RemoteProtocolError):
         lines(http, topic=topic, offset=1)
+    _, summary = lines(http, topic=topic, summary=True)
+    assert summary["records"] == 1 and "offset 1 of" in summary["error"] and "logeion consume" in summary["error"]
+    _, summary = lines(http, topic=topic, limit=1, summary=True)
+    assert summary == {"records": 1, "problems": ["the download has ended at its limit of 1"], "error": ""}
 
 
 # Nodes

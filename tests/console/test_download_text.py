@@ -1,29 +1,53 @@
-"""A download with a text filter, while the schema registry fails."""
+"""A download of records with a schema, while the schema registry fails."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.node.admin import download
+from logeion.client.positions import TopicPartition
 from logeion.console.routes import HttpError
+from logeion.wire.records import Record
 
-PART = bytes(8), None
+FRAMED = b"\0\0\0\0\1\6tea"
+DECODED = {(FRAMED, None): m.DecodedPart(subject="orders-value", version=1, schema_id=1, text='"tea"', problem="")}
 
 
-@pytest.mark.parametrize(("patience_s", "piece"), [(3_600.0, b"raw\ndecoded\n"), (0.0, b"raw\n")])
-def test_a_download_waits_for_the_registry_or_goes_on_with_a_warning(monkeypatch, caplog, patience_s, piece):
-    async def read_pieces() -> list[bytes]:
-        query = download.Range(topic="orders", contains="tea")
-        return [piece async for piece in download._stream_chunks(kafka, MagicMock(), query)]
+def download_lines(monkeypatch, patience_s: float, **query) -> list[dict]:
+    async def read_batches(*_, **__):
+        yield [Record(0, 0, None, FRAMED)]
+
+    async def run(cluster, work):
+        return await work(cluster)
+
+    async def read_pieces() -> bytes:
+        pieces = download._stream_pieces(kafka, MagicMock(), download.Range(topic="orders", **query))
+        return b"".join([piece async for piece in pieces])
 
     monkeypatch.setattr(download, "REGISTRY_S", patience_s)
     monkeypatch.setattr(download, "AGAIN_S", 0.0)
-    lines = [download.Line(b"raw\n", None, []), download.Line(b"decoded\n", None, [PART])]
-    kafka = MagicMock(run=AsyncMock(side_effect=[lines, lines, None]))
-    kafka.schemas.find_values_without_field = AsyncMock(return_value=set())
-    kafka.schemas.parts_containing_text = AsyncMock(side_effect=[HttpError(503, "no answer"), {PART}, {PART}])
-    assert asyncio.run(read_pieces()) == [piece, piece]
-    assert caplog.text.count("may miss records") == (0 if patience_s else 1)
+    monkeypatch.setattr(download, "read_records", read_batches)
+    monkeypatch.setattr(
+        download.Download, "find_spans", AsyncMock(return_value={TopicPartition("orders", 0): range(1)})
+    )
+    kafka = MagicMock(run=run)
+    kafka.open_client_as_caller.return_value.__exit__.return_value = False
+    kafka.schemas.decode_in_full = AsyncMock(side_effect=[HttpError(503, "no answer"), DECODED, DECODED])
+    return [json.loads(line) for line in asyncio.run(read_pieces()).splitlines()]
+
+
+def test_a_download_waits_for_the_registry(monkeypatch):
+    line, summary = download_lines(monkeypatch, 3_600.0, contains='"tea"', summary=True)
+    assert (line["value"], summary) == ("tea", {"records": 1, "problems": [], "error": ""})
+
+
+def test_a_download_fails_if_the_registry_stays_away(monkeypatch):
+    (summary,) = download_lines(monkeypatch, 0.0, contains='"tea"', summary=True)
+    assert summary["records"] == 0 and "no answer" in summary["error"]
+    with pytest.raises(HttpError, match="no answer"):
+        download_lines(monkeypatch, 0.0)

@@ -85,14 +85,14 @@ class LogSearch:
 
     def _transaction_outcome(self, view: LogView, batch: ByteRange, header: BatchHeader) -> str:
         state, aborted = self._state, self._aborted
-        if header.base_offset >= state.last_stable:
-            return "unstable"
+        # An aborted transaction may lie behind one that is still open.
+        unless_aborted = "unstable" if header.base_offset >= state.last_stable else "committed"
         if aborted is None:
             if header.base_offset > state.last_abort:
-                return "committed"
+                return unless_aborted
             aborted = view.aborted_transactions(
-                batch, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
+                batch, last_stable=state.high_watermark, last_abort=state.last_abort, end_segment=state.segment
             )
         if aborted is None:
             raise LaneError("the log was compacted during the search; search again")
-        return "aborted" if any(abort.producer_id == header.producer_id for abort in aborted) else "committed"
+        return "aborted" if any(abort.producer_id == header.producer_id for abort in aborted) else unless_aborted

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any
 
 import msgspec
@@ -134,6 +135,36 @@ class Filter(Query, frozen=True, kw_only=True):
             equals=self.equals,
             committed=self.committed,
         )
+
+    def consume_options(self, *, decodes: bool) -> dict[str, str | bool]:
+        """The options with which ``logeion consume`` prints these records as a download has them."""
+        options: dict[str, int | str | bool | None] = {
+            "-p": self.partition,
+            "--from": self.offset or None,
+            "--to": None if self.end_offset == LAST else self.end_offset,
+            "--since": _format_time(self.time_ms),
+            "--until": _format_time(self.end_time_ms),
+            "--key": self.key,
+            "--contains": self.contains or None,
+            "--field": self.field or None,
+            "--equals": self.equals,
+            "--uncommitted": None if self.committed else True,
+            "--raw": None if decodes else True,
+            "-o": "json",
+        }
+        # JavaScript would round a large number.
+        return {name: value if value is True else str(value) for name, value in options.items() if value is not None}
+
+
+def _format_time(ms: int | None) -> str | None:
+    """A time for a command. It names its zone, because the command may run in another one."""
+    if ms is None:
+        return None
+    try:
+        moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=ms)
+    except OverflowError:
+        return str(ms)
+    return moment.isoformat(timespec="milliseconds" if ms % 1000 else "seconds").replace("+00:00", "Z")
 
 
 def require_topic(image: MetadataImage, name: str, partition: int | None = None) -> Topic:

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from logeion.admin_api.access import Need
-from logeion.admin_api.contains import matches_hex_search
-from logeion.admin_api.fields import json_field_matches
 from logeion.admin_api.selection import Whole
 from logeion.admin_api.shapes import Shown, ShownRecord
 from logeion.console.routes import Call, HttpError, Reply, Route
@@ -100,36 +98,12 @@ class SchemasApi:
         except LaneError, TimeoutError:
             return m.PartEncoded(status=503, problem="the schema registry does not answer, so nothing was published")
 
-    async def find_values_without_field(
-        self, call: Call, values: list[Whole], field: str, equals: str | None
-    ) -> set[Whole]:
-        """Those of the values that lack the field, when they are decoded by their schemas. Raises ``HttpError``."""
-        question = m.DecodeParts(parts=values, subjects=[], cut=0, field=field, equals=equals)
-        if not values:
-            return set()
-        found = await self._decode_via_registry(call, question)
-        has = (
-            found[at].text if at in found else json_field_matches(data, field, equals)
-            for at, (data, _) in enumerate(values)
-        )
-        return await asyncio.to_thread(lambda: {value for value, kept in zip(values, has, strict=True) if not kept})
-
-    async def parts_containing_text(self, call: Call, parts: list[Whole], text: str) -> set[Whole]:
-        """Those of the keys and values that show the text, as JSON or else as hex. Raises ``HttpError``."""
-        if not parts:
-            return set()
-        found = await self._decode_via_registry(call, m.DecodeParts(parts=parts, subjects=[], cut=0, contains=text))
-
-        def contains_text(data: bytes, decoded: m.DecodedPart | None) -> bool:
-            return (
-                bool(decoded.text)
-                if decoded and (decoded.text or not decoded.problem)
-                else matches_hex_search(data, text)
-            )
-
-        return await asyncio.to_thread(
-            lambda: {part for place, part in enumerate(parts) if contains_text(part[0], found.get(place))}
-        )
+    async def decode_in_full(self, call: Call, parts: Iterable[Whole | None]) -> dict[Whole, m.DecodedPart]:
+        """Those of the keys and values that a schema decodes. Raises ``HttpError``."""
+        if not (distinct := [part for part in dict.fromkeys(parts) if part is not None]):
+            return {}
+        found = await self._decode_via_registry(call, m.DecodeParts(parts=distinct, subjects=[], cut=None))
+        return {distinct[place]: decoded for place, decoded in found.items() if decoded.text}
 
     async def decode_records(
         self, call: Call, topic: str, records: Sequence[ShownRecord], cut: int

@@ -114,4 +114,5 @@ class Monitor(Component):
         if low < high:
             within = replace(wanted, low=low, high=high)
             found = await LogSearch(self._remote, directory, message.topic_id, state, within).run(self._executor)
-        return m.LogSearched(found=found, end=end)
+        open_from = state.last_stable if state.last_stable < state.high_watermark else -1
+        return m.LogSearched(found=found, end=end, open_from=open_from)

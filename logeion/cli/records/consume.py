@@ -236,11 +236,12 @@ class _Lines:
 
 def _make_record_formatter(form: str | None, output: str) -> BatchPrinter:
     from logeion.cli.records.record_format import format_value_lines, printer_for_format, printer_for_output
+    from logeion.client.record_lines import encode_json_lines
 
     if form is not None and output != "table":
         raise click.UsageError(f"--format and -o {output} both say how to print: leave one out")
-    if form is None and output != "json" and not stdout_is_terminal():
-        return format_value_lines
+    if form is None and not stdout_is_terminal():
+        return (lambda tp, records: encode_json_lines(*tp, records)) if output == "json" else format_value_lines
     try:
         line = (
             printer_for_output(output, stdout_is_terminal())
@@ -284,7 +285,7 @@ async def _print_newest_records(
         spans = {position.tp: (position.next_record, position.stop_at or 0) for position in consumer.positions}
         for tp, offset in (await consumer.offsets_of_last_records(spans, count)).items():
             consumer.place(tp, offset, spans[tp][1])
-    lasts: dict[TopicPartition, deque[Record]] = defaultdict(lambda: deque(maxlen=count))
+    lasts: dict[TopicPartition, deque[Record]] = defaultdict(lambda: deque(maxlen=min(count, sys.maxsize)))
     total = _count_remaining_offsets(consumer)
     with ProgressBar(total) as progress:
         while some := await _poll_existing_records(consumer, limit_s, bounded=True):

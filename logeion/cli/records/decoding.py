@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
@@ -20,6 +19,7 @@ from logeion.client.registry.api import Registry
 from logeion.client.registry.errands import put_with_eviction
 from logeion.schemas import PayloadError, Schema, SchemaError
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, parse_wire_format
+from logeion.schemas.showing import format_decoded_json
 from logeion.wire.records import Record
 
 if TYPE_CHECKING:
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 UNKNOWN_S = 10.0
 # After ``MISSES_MAX`` refusals without one schema, the topic is taken to have other bytes, such as big-endian numbers.
 MISSES_MAX = 100
-_as_json = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def _decimal_field_names(schema: Schema) -> tuple[str, ...]:
@@ -107,7 +106,7 @@ class Decoding:
             put_with_eviction(self._decimals, schema_id, _decimal_field_names(self._schemas[schema_id]))
             del self._asked[schema_id]
         schema = self._schemas[schema_id]
-        return schema_id, _as_json(
+        return schema_id, format_decoded_json(
             schema.decode(*framed.payload_and_indexes(schema.format, schema.message_index_paths))
         )
 

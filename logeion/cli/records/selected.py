@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from logeion.admin_api.selection import Selection
+from logeion.admin_api.selection import may_have_schema_id as may_have_schema_id
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.terminal import print_err
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.consumer.consumer import LATEST, Consumer
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition, partitions_by_topic
-from logeion.client.record_lines import Decoded
+from logeion.client.record_lines import Decoded, json_by_part
 from logeion.wire.records import Record
 
 if TYPE_CHECKING:
@@ -55,16 +55,6 @@ def _check_start_offset_exists(consumer: Consumer, topic: str, start: Start) -> 
         )
 
 
-def may_have_schema_id(records: Sequence[Record]) -> bool:
-    for record in records:
-        if ((value := record.value) and not value[0]) or ((key := record.key) and not key[0]):
-            return True
-        for name, _ in record.headers:
-            if name.endswith("_schema_id"):
-                return True
-    return False
-
-
 class Matcher:
     """Applies a selection. With a ``cluster``, records that name a schema are decoded."""
 
@@ -72,7 +62,6 @@ class Matcher:
         self._selection = selection
         self._cluster = cluster
         self._decoding: Decoding | None = None
-        self._checks_keys = selection.key is not None
 
     async def decode_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
         """The same records, of which those with a schema are decoded. Raises CliError."""
@@ -85,25 +74,8 @@ class Matcher:
 
     async def select_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record]:
         """Those of the records that match. Raises CliError."""
-        selection = self._selection
-        if not selection.has_filter:
-            return records
-        if self._checks_keys and records and records[0].key:
-            self._checks_keys = False
-            if records[0].key[0] == 0 and not (selection.key or "").startswith("00"):
-                print_err("note: the keys seem to be binary, or to name a schema; --contains searches decoded keys")
-        if not (selection.contains or selection.field):
-            return [record for record in selection.narrow_records(records) if selection.has_time_and_key(record)]
-        if self._cluster is None or not may_have_schema_id(records):
-            return [record for record in selection.narrow_records(records) if selection.matches(record, {})]
-        records = [record for record in records if selection.has_time_and_key(record)]
-        return [
-            record
-            for record, shown in zip(records, await self.decode_records(tp, records), strict=True)
-            if selection.matches(record, _json_by_part(shown))
-        ]
 
+        async def decode_to_json(some: Sequence[Record]) -> list[dict[str, bytes]]:
+            return [json_by_part(record) for record in await self.decode_records(tp, some)]
 
-def _json_by_part(record: Record | Decoded) -> dict[str, bytes]:
-    parts = record.parts if isinstance(record, Decoded) else {}
-    return {part: text.encode(errors="backslashreplace") for part, (_, text) in parts.items()}
+        return await self._selection.select_records(records, None if self._cluster is None else decode_to_json)
