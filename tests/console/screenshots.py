@@ -63,7 +63,7 @@ FORMS: list[tuple[str, str, dict[str, str | bool]]] = [
     (TOPIC, "Delete", {}),
     (TOPIC, "Publish", {"Key": "customer-1", "Value": '{"item": "teapot"}', "Headers": "source=console"}),
     (SECURED_PLACES["record"], "Send again", {}),
-    (SECURED_PLACES["records"], "Download", {"Range": "By time"}),
+    (SECURED_PLACES["records"], "Download", {}),
     ("group?name=billing", "Reset offsets", {}),
     (USERS, "Create user", {"Name": "ada"}),
     (ACL_LIST, "Add ACL", {"User": "shop", "Name": "orders", "write": True}),

@@ -195,6 +195,8 @@ def test_records_are_found_by_offset_time_and_text(page: Page) -> None:
     expect(values).to_have_text(["order 299.", "order 298."])
     click(page, "Continue")
     expect(values).to_have_text(["order 297.", "order 296."])
+    click(page, "Back")
+    expect(values).to_have_text(["order 299.", "order 298."])
     for start, field, text, wanted in (
         ("offset", "offset", "10", [30, 31]),
         ("time", "time", time.strftime("%Y-%m-%dT%H:%M", time.gmtime(minute(200) / 1000)), [200, 201]),
@@ -241,7 +243,7 @@ def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Clus
             until(lambda: total(nodes, "logeion_transaction_idle_seconds", topic) > 0, 30, "the idle time")
             raise ZeroDivisionError
     expect(row(page, MARKUP)).to_contain_text("CompleteAbort")
-    page.goto(f"/#/records?topic={topic}")
+    page.goto(f"/#/records?topic={topic}&committed=false")
     expect(page.locator("td.value")).to_contain_text(["aborts its", "aborteddropped", "commits its", "committedkept"])
     open_token_link(page, token(nodes))
     page.goto(f"/#/record?topic={topic}&partition=0&offset=2")

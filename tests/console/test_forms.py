@@ -188,6 +188,7 @@ class Act(NamedTuple):
 
 TOPIC, CONFIRM = "topic?name=NAME", {"Type NAME to confirm": "NAME"}
 USERS, ACLS, QUOTAS = (f"access?list={kind}&match=NAME" for kind in ("users", "acls", "quotas"))
+TYPED_HEADERS = "a=b=c\nbare\nvia: x=y\nno: null"
 RATES = {"producer_byte_rate": 1000.0, "request_percentage": 20.0}
 
 
@@ -228,8 +229,8 @@ ACTS = {
     ),
     "delete": Act(Shop.topic, TOPIC, "Delete", CONFIRM, Shop.partitions, 0),
     "publish": Act(
-        Shop.topic, TOPIC, "Publish", {"Key": "-k", "Partition": "1", "Value": HOSTILE, "Headers": "a=b=c\nbare"},
-        Shop.added, [(1, b"-k", HOSTILE.encode(), [("a", b"b=c"), ("bare", None)])],
+        Shop.topic, TOPIC, "Publish", {"Key": "-k", "Partition": "1", "Value": HOSTILE, "Headers": TYPED_HEADERS},
+        Shop.added, [(1, b"-k", HOSTILE.encode(), [("a", b"b=c"), ("bare", None), ("via", b"x=y"), ("no", None)])],
     ),
     "tombstone": Act(
         Shop.topic, "records?topic=NAME", "Publish", {"Key": HOSTILE, "Partition": "1", "No value (a tombstone)": True},
@@ -497,22 +498,20 @@ def test_the_keyboard_alone_creates_a_topic_after_a_refusal(shop: Shop, editor: 
 
 
 def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_path: Path) -> None:
-    def downloaded(place: str, fields: dict[str, str | bool]) -> tuple[list[Any], str]:
+    def downloaded(place: str) -> tuple[list[Any], str]:
         visit(viewer, place)
         click(viewer, "Download")
-        fill(viewer, fields)
         command = viewer.locator(".same :is(pre, p)").first.text_content() or ""
         with viewer.expect_download() as saved:
             submit(viewer)
         saved.value.save_as(tmp_path / "saved")
         return [json.loads(line) for line in (tmp_path / "saved").read_text().splitlines()], command
 
-    lines, command = downloaded("records?topic=shop-orders&field=n&equals=2", {})
+    lines, command = downloaded("records?topic=shop-orders&field=n&equals=2")
     assert [line["offset"] for line in lines] == [2]
     shop.run(command, tmp_path)
     assert lines == [json.loads((tmp_path / "shop-orders.jsonl").read_text())]
-    bounds = {"Range": "By offset", "Partition": "0", "From offset": "1", "Before offset": "2"}
-    lines, command = downloaded("records?topic=shop-orders", bounds)
+    lines, command = downloaded("records?topic=shop-orders&partition=0&from=offset&offset=1&before=2")
     shop.run(command, tmp_path)
     assert lines == [json.loads((tmp_path / "shop-orders.jsonl").read_text())]
     shop.broker.topic(name="shop-copy")
@@ -525,6 +524,19 @@ def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_pat
     visit(viewer, "records?topic=shop-private")
     expect(viewer.locator("#trouble")).to_contain_text("User:viewer lacks the READ permission")
     expect(control(viewer, "Download")).to_have_count(0)
+
+
+def test_sending_again_and_its_command_both_refuse_a_missing_topic(shop: Shop, editor: Page, tmp_path: Path) -> None:
+    visit(editor, "record?topic=shop-orders&partition=0&offset=1")
+    click(editor, "Send again")
+    fill(editor, {"To topic": "shop-mistyped"})
+    submit(editor)
+    expect(editor.locator("dialog .notice.bad")).to_contain_text("shop-mistyped")
+    shop.run(f"! ({shown_command(editor)})", tmp_path)
+    assert shop.partitions("shop-mistyped") == 0
+    shop.broker.topic(name="shop-mistyped")
+    shop.run(shown_command(editor), tmp_path)
+    assert [read.value for read in shop.broker.records("shop-mistyped")] == [b'{"n": 1}']
 
 
 def test_a_field_finds_a_record_whose_row_opens_it_and_whose_link_shows_it(shop: Shop, viewer: Page) -> None:
@@ -555,14 +567,14 @@ def test_the_search_takes_a_key_an_end_and_only_committed_records(shop: Shop, vi
             raise ZeroDivisionError
     visit(viewer, "records?topic=shop-keys")
     viewer.get_by_label("Key", exact=True).fill("fe 31")
-    click(viewer, "Search")
+    viewer.get_by_label("Transactions").select_option(label="All")
     expect(viewer.locator("td.value")).to_contain_text(["aborted", '{"n": 1}'])
     viewer.get_by_label("Transactions").select_option(label="Committed")
     click(viewer, "Search")
     expect(viewer.locator("td.value")).to_have_text(['{"n": 1}'])
     viewer.get_by_label("Until").fill("2020-01-01T00:00")
     click(viewer, "Search")
-    expect(viewer.locator("td.value")).to_have_count(0)
+    expect(viewer.locator("#page")).to_contain_text("No records.")
 
 
 def test_settings_show_their_source_and_nodes_their_disks(shop: Shop, viewer: Page) -> None:

@@ -2,6 +2,11 @@
 
 const TIMEOUT_MS = 12_000;
 const CALM_MS = 3_000;
+// Proxies limit the length of an address.
+const QUERY_MAX = 2_000;
+// The summary of a file is shorter than this.
+const SUMMARY_BYTES = 65_536;
+const SILENT = "this node does not answer; the console of any other node shows the same cluster";
 
 const recent = new Map();
 
@@ -39,8 +44,14 @@ export function queryString(parameters) {
 }
 
 export function get(path, parameters = {}, token) {
-  const silent = "this node does not answer; the console of any other node shows the same cluster";
-  return request(path + queryString(parameters), { token, silent }).then(json);
+  return request(path + queryString(parameters), { token, silent: SILENT }).then(json);
+}
+
+/** `get` with further parameters that may be too long for an address. */
+export function getWith(path, parameters, long) {
+  if (queryString(long).length <= QUERY_MAX) return get(path, { ...parameters, ...long });
+  return request(path + queryString(parameters), { method: "POST", body: JSON.stringify(long), silent: SILENT })
+    .then(json);
 }
 
 /** `get` for what seldom changes: an answer serves for three seconds, or until the next act. */
@@ -58,11 +69,21 @@ export function post(path, body) {
   return request(path, { method: "POST", body: JSON.stringify(body), silent }).then(json).finally(() => recent.clear());
 }
 
-/** The whole answer as a Blob. Only `signal` limits the time. */
+/** The answer's `lines` as a Blob, and the fields of the summary that follows them. Only `signal` limits the time. */
 export async function getFile(path, parameters, signal) {
   const silent = "the download has broken off, so no file is saved";
-  const response = await request(path + queryString(parameters), { signal, silent });
-  return response.blob().catch(() => Promise.reject(new ApiError(0, silent)));
+  const response = await request(path + queryString({ ...parameters, summary: true }), { signal, silent });
+  // A proxy may end an answer that has broken off as if it were whole. Then the summary is missing.
+  const file = await response.blob().then(splitSummary).catch(() => null);
+  if (!file?.problems) throw new ApiError(0, silent);
+  return file;
+}
+
+async function splitSummary(answer) {
+  const end = new Uint8Array(await answer.slice(-SUMMARY_BYTES).arrayBuffer());
+  const summary = end.subarray(end.lastIndexOf("\n".charCodeAt(0), -2) + 1);
+  const lines = answer.slice(0, answer.size - summary.length, answer.type);
+  return { ...JSON.parse(new TextDecoder().decode(summary)), lines };
 }
 
 async function request(path, { token = keptToken(), silent, ...options }) {

@@ -23,14 +23,19 @@ export function openRecord(place, may) {
 }
 
 export function recordPage({ parameters: { topic, partition, offset } }) {
-  let content;
+  let content, transaction;
 
-  // A record never changes, so it is asked for once.
+  // A record never changes, but its transaction may end.
   async function draw() {
-    if (content?.isConnected) return undefined;
-    const asked = [get("record", { topic, partition, offset }), getCalmly("topic", { name: topic, limit: 1 })];
+    const isShown = content?.isConnected;
+    if (isShown && transaction !== "unstable") return undefined;
+    const ask = isShown ? getCalmly : get;
+    const asked = [ask("record", { topic, partition, offset }), getCalmly("topic", { name: topic, limit: 1 })];
     const [record, { may }] = await Promise.all(asked);
-    const onward = link("Read on", "records", { topic, partition, from: "offset", offset }, "button");
+    if (isShown && record.transaction === transaction) return undefined;
+    ({ transaction } = record);
+    const committed = transaction && transaction !== "committed" ? "false" : "";
+    const onward = link("Read on", "records", { topic, partition, from: "offset", offset, committed }, "button");
     // With a key of its own, a new answer replaces the old one.
     content = h("div.body", { "data-key": performance.now() }, details(topic, record, may, onward));
     return card("", content);

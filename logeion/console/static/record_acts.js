@@ -2,13 +2,12 @@
 
 import { act } from "./acts.js";
 import { get, getFile, post } from "./api.js";
-import { dialog } from "./dialogs.js";
+import { dialog, openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
-import { bytes } from "./format.js";
-import { pairs } from "./forms.js";
+import { bytes, plural } from "./format.js";
 import { link, notice } from "./parts.js";
 import { piped, quote, UNSEEN } from "./shell.js";
-import { isoTime, partitionField } from "./topic_acts.js";
+import { partitionField } from "./topic_acts.js";
 
 // The browser needs the file's address until it has begun to save.
 const SAVING_MS = 60_000;
@@ -27,12 +26,20 @@ async function subjectOf(topic, part) {
   return off ? undefined : (rows.find((row) => row.subject === name) ?? null);
 }
 
+/** Reads `name=value`, and `name: value` as a record's page shows it. A name alone has the value null. */
+function headersOf(text) {
+  return text.split("\n").filter((line) => line.trim()).map((line) => {
+    const [, name = line, mark, value = null] = line.match(/^(.*?)(=|: )(.*)$/s) ?? [];
+    return [name, mark === ": " && value === "null" ? null : value];
+  });
+}
+
 export async function publish(topic) {
   const [ofKey, ofValue] = await Promise.all(["key", "value"].map((part) => subjectOf(topic.name, part)));
   const hasRegistry = ofValue !== undefined;
   const encodesValue = ({ raw, tombstone }) => hasRegistry && !raw && !tombstone;
   const recordOf = ({ key, value = null, headers, partition }) =>
-    ({ key: key || null, value, headers: pairs(headers), partition });
+    ({ key: key || null, value, headers: headersOf(headers), partition });
   const explained = (part, found) =>
     found && h("p", `Write the ${part} as JSON. The latest schema of `, h("b", found.subject), " encodes it.");
 
@@ -70,7 +77,7 @@ export async function publish(topic) {
         name: "message", label: "Protobuf message", placeholder: "the first", half: true,
         when: (values) => encodesValue(values) && (values.subject !== "" || ofValue?.type === "PROTOBUF"),
       },
-      { name: "headers", type: "lines", hint: "One on each line, such as source=console" },
+      { name: "headers", type: "lines", hint: "One on each line, such as source=console or source: console" },
     ],
     verb: "Publish",
     command,
@@ -103,73 +110,59 @@ export function sendAgain(place, transaction) {
     ],
     fields: [{ name: "to_topic", label: "To topic", value: topic, required: true }],
     verb: "Send",
-    command: (logeion, { to_topic }) => [
-      logeion("consume", [topic], {
-        "-p": partition, "--from": offset, "-n": 1, "--uncommitted": true, "--raw": true, "-o": "json",
-      }),
-      `jq -c 'del(.timestamp${to_topic === topic ? "" : ", .partition"})'`,
-      logeion("produce", [to_topic || "TOPIC"], { "--input": "json" }),
-    ].join(" | "),
+    command(logeion, { to_topic }) {
+      const target = to_topic || "TOPIC";
+      const copy = [
+        logeion("consume", [topic], {
+          "-p": partition, "--from": offset, "-n": 1, "--uncommitted": true, "--raw": true, "-o": "json",
+        }),
+        `jq -c 'del(.timestamp${target === topic ? "" : ", .partition"})'`,
+        logeion("produce", [target], { "--input": "json" }),
+      ].join(" | ");
+      // The form refuses a missing topic, which `produce` would create.
+      return target === topic ? copy : `${logeion("topic describe", [target])} > /dev/null && ${copy}`;
+    },
     send: async ({ to_topic }) => published(await post("record/resend", { ...place, to_topic })),
   });
 }
 
-/** The filters among the parameters of the page of records. */
-export const filtersOf = ({ key, contains, field, equals, committed }) =>
-  ({ key, contains, field, equals: field && equals, committed });
+/** Saves the records of a `selection` of the API. `options` are those with which `consume` prints the same. */
+export function download(selection, options) {
+  const { topic, committed } = selection;
+  const file = `${topic}.jsonl`;
 
-/** `search` has the parameters of the page of records. */
-export function download(topic, search) {
-  const { partition, key, contains, field } = search;
-  const file = `${topic.name}.jsonl`;
-  const options = { all: "All records", offset: "By offset", time: "By time" };
-  const bound = (type, name, label) =>
-    ({ name, label, type: type === "time" ? type : "number", half: true, when: ({ range }) => range === type });
-  const onlyCommitted = Boolean(search.committed);
-  const filters = Boolean(key || contains || field);
-
-  async function send({ range, filtered, ...bounds }) {
+  async function send() {
     const closing = new AbortController();
     dialog.addEventListener("close", () => closing.abort(), { once: true });
     try {
-      const query = { topic: topic.name, ...(filtered && filtersOf(search)), ...bounds };
-      const lines = await getFile("download", query, closing.signal);
-      if (!lines.size) throw new Error("this range has no such records");
-      const href = URL.createObjectURL(lines);
-      h("a", { href, download: file }).click();
-      setTimeout(() => URL.revokeObjectURL(href), SAVING_MS);
-      return `Downloaded ${file}, ${bytes(lines.size)}.`;
+      return save(topic, await getFile("download", selection, closing.signal));
     } catch (error) {
       if (closing.signal.aborted) return "Cancelled the download.";
       throw error;
     }
   }
   act({
-    title: `Download from ${topic.name}`,
-    intro: h("p", "The file has the JSON lines that ", h("code", "produce --input json"), " reads."),
-    fields: [
-      { name: "range", options, half: true },
-      { ...partitionField(topic, "all"), value: partition },
-      bound("offset", "offset", "From offset"),
-      bound("offset", "end_offset", "Before offset"),
-      bound("time", "time_ms", "From local time"),
-      bound("time", "end_time_ms", "Before local time"),
-      { name: "filtered", label: "Apply the page's filter", type: "checkbox", value: true, when: () => filters },
-      { name: "committed", label: "Leave out open and aborted transactions", type: "checkbox", value: onlyCommitted },
+    title: `Download from ${topic}`,
+    intro: [
+      h("p", `The file has all ${committed ? "committed " : ""}records that the page's search finds, also those of its `,
+        "further pages. They are the JSON lines that ", h("code", "produce --input json"), " reads."),
+      !committed && notice("warn", "The file does not mark the records of open and aborted transactions."),
     ],
     verb: "Download",
-    command: (logeion, values) => `${consumeCommand(logeion, topic.name, search, values)} > ${quote(file)}`,
+    command: (logeion) => `${logeion("consume", [topic], options)} > ${quote(file)}`,
     send,
   });
 }
 
-function consumeCommand(logeion, topic, search, values) {
-  const { partition, offset, end_offset, time_ms, end_time_ms, filtered, committed } = values;
-  const { key, contains, field, equals } = filtered ? filtersOf(search) : {};
-  const time = (ms) => ms !== undefined && isoTime(ms);
-  const range = { "--from": offset, "--to": end_offset, "--since": time(time_ms), "--until": time(end_time_ms) };
-  const filters = Object.entries({ key, contains, field, equals }).filter(([, text]) => text);
-  const chosen = Object.fromEntries(filters.map(([name, text]) => [`--${name}`, text]));
-  const output = { "--uncommitted": !committed, "-o": "json" };
-  return logeion("consume", [topic], { "-p": partition, ...range, ...chosen, ...output });
+function save(topic, { lines, records, problems, error }) {
+  if (error) throw new Error(`no file is saved, because the download failed after ${plural(records, "record")}: ${error}`);
+  if (!records) throw new Error(["there is no record to save", ...problems].join(": "));
+  const file = `${topic}${problems.length ? ".incomplete" : ""}.jsonl`;
+  const href = URL.createObjectURL(lines);
+  h("a", { href, download: file }).click();
+  setTimeout(() => URL.revokeObjectURL(href), SAVING_MS);
+  const saved = `Saved ${plural(records, "record")} in ${file}, ${bytes(lines.size)}.`;
+  if (!problems.length) return saved;
+  openDialog("The download is incomplete", h("p", saved), problems.map((problem) => notice("warn", `${problem}.`)));
+  return undefined;
 }

@@ -1,111 +1,172 @@
 // The browser of records: the newest ones (also live), or those from an offset or a time on.
 
-import { get } from "./api.js";
+import { get, getWith } from "./api.js";
 import { h, show } from "./dom.js";
 import { bytes, count, moment, plural, sentence } from "./format.js";
 import { badge, button, card, choice, empty, notice, offered, table } from "./parts.js";
 import { openRecord, transactionBadge } from "./record.js";
-import { download, filtersOf, publish } from "./record_acts.js";
+import { download, publish } from "./record_acts.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
-const TRANSACTIONS = { "": "All", true: "Committed" };
-// A search without a match shows its progress this often.
+const TRANSACTIONS = { true: "Committed", false: "All" };
+const NEEDS_FIELD = "Equals needs a field of the value, such as customer.id. To find a text anywhere, use Contains.";
+const LIMIT = 50;
+const LIMIT_MAX = 500;
+const PROBLEMS_MAX = 5;
+// A search shows its progress this often.
 const SEARCH_MS = 1_500;
 
 export function recordsPage(visit) {
   const { topic } = visit.parameters;
   const actions = h("div.row");
+  const controls = form(visit.parameters, searchFor);
+  // The search of the shown page, and the cursors of the pages up to it.
   let last;
+  let cursors = [""];
 
   async function draw() {
-    const query = queryOf(visit.parameters);
-    const live = visit.parameters.from === "live";
+    const selection = selectionOf(visit.parameters);
+    if (selection.equals && !selection.field) return notice("warn", NEEDS_FIELD);
+    const { from = "newest", limit } = visit.parameters;
+    const live = from === "live";
+    const query = { ...selection, order: live || from === "newest" ? "newest" : "oldest", limit: limit || LIMIT };
     const search = (last ??= {});
-    // A live view asks for the records since its last answer.
-    if (!search.found) search.found = await get("records", query);
+    const isFirst = !search.found;
+    if (isFirst) search.found = await getWith("records", query, { cursor: cursors.at(-1) });
     else if (live) search.found = await withNews(search.found, query);
-    else await searchOn(search, query);
-    const { may, partitions } = search.found;
+    else if (isSearching(search, query)) await searchOn(search, query);
+    if (!isFirst) await followTransactions(search.found, topic);
+    if (search !== last) return undefined;
+    const { may, partitions, cursor, consume_options } = search.found;
     show(actions, offered(may,
-      ["read", "Download", () => download({ name: topic, partitions }, visit.parameters)],
+      ["read", "Download", () => download(selection, consume_options)],
       ["write", "Publish", () => publish({ name: topic, partitions })],
     ));
-    const stop = !live && isSearching(search) && (() => {
-      search.stopped = true;
+    function setStopped(stopped) {
+      search.stopped = stopped;
       visit.change({});
+    }
+    return results(search.found, topic, live, {
+      stop: !live && isSearching(search, query) && (() => setStopped(true)),
+      goOn: () => (search.stopped ? setStopped(false) : turnTo([...cursors, cursor])),
+      goBack: cursors.length > 1 && (() => turnTo(cursors.slice(0, -1))),
+      again: () => searchFor({}),
+      showAll: () => {
+        controls.elements.committed.value = "false";
+        searchFor({ committed: "false" });
+      },
     });
-    return results(search.found, topic, live, (cursor) => searchFor({ cursor }), stop);
+  }
+  function turnTo(pages, parameters = {}) {
+    [last, cursors] = [undefined, pages];
+    // No row and no download of the old search may stay under the new one.
+    show(actions);
+    show(document.getElementById("trouble"));
+    show(document.getElementById("page"), h("div.empty.loading", "Searching…"));
+    visit.change(parameters);
   }
   function searchFor(parameters) {
-    last = undefined;
-    visit.change(parameters);
+    turnTo([""], parameters);
   }
   const trail = [["Topics", "topics"], [topic, "topic", { name: topic }]];
   const forget = () => (last = undefined);
-  return { title: "Records", trail, tools: [actions, form(visit.parameters, searchFor)], draw, forget };
+  return { title: "Records", trail, tools: [actions, controls], draw, forget };
 }
 
-function queryOf(parameters) {
-  const { topic, partition, from = "newest", offset, time, until, limit, cursor } = parameters;
-  const order = from === "newest" || from === "live" ? "newest" : "oldest";
-  const time_ms = from === "time" && time ? new Date(time).getTime() : "";
-  const start = { order, time_ms, offset: from === "offset" ? offset : "" };
-  const end_time_ms = until ? new Date(until).getTime() : "";
-  return { topic, partition, ...start, end_time_ms, ...filtersOf(parameters), limit: limit || 50, cursor };
+/** The filters of the API for the parameters of the page. The list and the download both ask with these. */
+function selectionOf({ topic, partition, from, offset, before, time, until, committed, key, contains, field, equals }) {
+  const ms = (local) => local && Math.max(new Date(local).getTime(), 0);
+  const range = { offset: { offset, end_offset: before }, time: { time_ms: ms(time) } }[from];
+  const filters = { key, contains, field, equals };
+  return { topic, partition, ...range, end_time_ms: ms(until), committed: committed !== "false", ...filters };
 }
 
-const isSearching = ({ found, stopped }) => found.more && !found.records.length && !stopped;
+const isSearching = ({ found, stopped }, { limit }) => found.more && found.records.length < limit && !stopped;
 
+/** Fills the page. */
 async function searchOn(search, query) {
   const end = performance.now() + SEARCH_MS;
-  while (isSearching(search) && performance.now() < end) {
+  while (isSearching(search, query) && performance.now() < end) {
     const { found } = search;
-    const next = await get("records", { ...query, cursor: found.cursor });
+    const room = query.limit - found.records.length;
+    const next = await getWith("records", { ...query, limit: room }, { cursor: found.cursor });
     if (search.stopped || search.found !== found) return;
-    const problems = [...new Set([...found.problems, ...next.problems])];
-    search.found = { ...next, problems, searched: found.searched + next.searched };
+    const open = new Map([...next.open_transactions, ...found.open_transactions].map((each) => [each.partition, each]));
+    search.found = {
+      ...next,
+      records: [...found.records, ...next.records],
+      problems: [...new Set([...found.problems, ...next.problems])],
+      open_transactions: [...open.values()],
+      searched: found.searched + next.searched,
+    };
   }
 }
 
+/** A live view asks for the records since its last answer. */
 async function withNews(found, query) {
-  const news = await get("records", { ...query, since: found.ends });
+  const news = await getWith("records", query, { since: found.ends });
   const records = [...news.records, ...found.records].slice(0, query.limit);
   return { ...news, records, searched: found.searched + news.searched, skipped: found.skipped || news.more };
+}
+
+/** Asks what has become of unstable records, in one partition at a time. */
+async function followTransactions(found, topic) {
+  const unstable = found.records.filter(({ transaction }) => transaction === "unstable");
+  if (!unstable.length) return;
+  const { partition, offset } = unstable[Math.floor(Math.random() * unstable.length)];
+  const ours = new Map(unstable.filter((each) => each.partition === partition).map((each) => [each.offset, each]));
+  const range = { offset, end_offset: Math.max(...ours.keys()) + 1, order: "oldest", limit: LIMIT_MAX };
+  for (const now of (await get("records", { topic, partition, ...range })).records) {
+    if (ours.has(now.offset)) ours.get(now.offset).transaction = now.transaction;
+  }
 }
 
 function form(parameters, searchFor) {
   const field = (label, name, attributes, style = "") =>
     h(`label.${style}`, label, h("input", { name, ...attributes, value: parameters[name] }));
-  const offset = field("Offset", "offset", { type: "number", min: 0, placeholder: "0" });
+  const number = { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER };
+  const offset = field("Offset", "offset", { ...number, placeholder: "0", class: "offset" });
+  const before = field("Before offset", "before", { ...number, placeholder: "the end", class: "offset" });
   const time = field("Local time", "time", { type: "datetime-local", step: 1 });
-  const from = choice({ name: "from", onchange: () => from.form.requestSubmit() }, STARTS, parameters.from);
+  const from = choice({ name: "from", onchange }, STARTS, parameters.from);
   function showFields() {
-    offset.hidden = from.value !== "offset";
-    time.hidden = from.value !== "time";
+    for (const [label, start] of [[offset, "offset"], [before, "offset"], [time, "time"]]) {
+      label.hidden = label.lastChild.disabled = from.value !== start;
+    }
+  }
+  function onchange() {
+    showFields();
+    from.form.requestSubmit();
   }
   function onsubmit(event) {
     event.preventDefault();
-    showFields();
-    searchFor({ ...Object.fromEntries(new FormData(event.target)), cursor: "" });
+    const { elements } = event.target;
+    if (elements.equals.value && !elements.field.value) elements.field.focus();
+    searchFor(Object.fromEntries(new FormData(event.target)));
   }
   showFields();
   return h("form.card.controls", { onsubmit },
     h("label", "From", from),
     offset,
+    before,
     time,
     field("Until", "until", { type: "datetime-local", step: 1 }),
-    field("Partition", "partition", { type: "number", min: 0, placeholder: "all", class: "narrow" }),
-    field("Limit", "limit", { type: "number", min: 1, max: 500, placeholder: "50", class: "narrow" }),
-    h("label", "Transactions", choice({ name: "committed" }, TRANSACTIONS, parameters.committed)),
-    field("Key", "key", { placeholder: "any", autocapitalize: "off" }, "share"),
-    field("Contains", "contains", { type: "search", placeholder: "key, value or header" }, "grow"),
-    field("Field of the value", "field", { placeholder: "customer.id", autocapitalize: "off" }, "share"),
-    field("Equals", "equals", { placeholder: "anything", autocapitalize: "off" }, "share"),
-    h("button.primary", "Search"),
+    field("Partition", "partition", { ...number, placeholder: "all", class: "narrow" }),
+    field("Limit", "limit", { type: "number", min: 1, max: LIMIT_MAX, placeholder: LIMIT, class: "narrow" }),
+    h("label", "Transactions", choice({ name: "committed", onchange }, TRANSACTIONS, parameters.committed)),
+    h("div.filters",
+      field("Key", "key", { placeholder: "any", autocapitalize: "off" }, "share"),
+      field("Contains", "contains", { type: "search", placeholder: "key, value or header" }, "grow"),
+      h("div.pair",
+        field("Field of the value", "field", { placeholder: "customer.id", autocapitalize: "off" }, "share"),
+        field("Equals", "equals", { placeholder: "anything", autocapitalize: "off" }, "share"),
+      ),
+      h("button.primary", "Search"),
+    ),
   );
 }
 
-function results(found, topic, live, goOn, stop) {
+function results(found, topic, live, { stop, goOn, goBack, ...remedies }) {
   const open = ({ partition, offset }) => openRecord({ topic, partition, offset }, found.may);
   const rows = table(found.records, (record) => `${record.partition} ${record.offset}`, [
     ["Partition", "partition", "number.wide"],
@@ -115,17 +176,39 @@ function results(found, topic, live, goOn, stop) {
     ["Value", valueCell, "value"],
     ["Size", (record) => record.value && bytes(record.value.size), "number.wide.muted"],
   ], open);
-  const none = found.more && !live ? `No match so far. ${stop ? "Searching…" : "Stopped."}` : "No records.";
-  const action = stop ? button("Stop", stop) : button("Continue", () => goOn(found.cursor));
+  const none = found.more && !live ? `No match so far.${stop ? "" : " Stopped."}` : "No records.";
+  const shown = found.records.filter(({ note }) => !note).length;
+  const isHeld = found.open_transactions.length > 0;
   const footer = h("div.pager",
-    h("span", `${plural(found.records.length, "record")} shown, ${count(found.searched)} searched`),
-    live ? badge("live", "good") : found.more && action,
+    h("span", `${plural(shown, "record")} shown, ${count(found.searched)} searched`),
+    // Transactions come and go, so a notice would make the live rows jump.
+    live && isHeld && badge("waits for a transaction", "warn"),
+    goBack && button("Back", goBack),
+    live ? badge("live", "good") : found.more && !stop && button("Continue", goOn),
   );
+  const problems = found.problems.slice(0, PROBLEMS_MAX).map(sentence);
+  if (found.problems.length > PROBLEMS_MAX) {
+    problems.push(`There are ${plural(found.problems.length - PROBLEMS_MAX, "more problem")}.`);
+  }
+  if (found.unsearched_partitions && !stop) {
+    problems.push(`The search has not reached ${plural(found.unsearched_partitions, "partition")} yet.`);
+  }
   return [
-    found.problems.slice(0, 5).map((problem) => notice("warn", sentence(problem))),
+    stop && notice("plain", "Searching…", button("Stop", stop)),
+    problems.map((problem) => notice("warn", problem)),
+    !live && isHeld && heldBack(found.open_transactions, remedies),
     found.skipped && notice("plain", "Records arrive faster than the live view reads them, so it skips some."),
     card("", [found.records.length ? rows : empty(none), footer]),
   ];
+}
+
+function heldBack([{ partition, offset }, ...others], { again, showAll }) {
+  const more = others.length ? ` The same holds for ${plural(others.length, "more partition")}.` : "";
+  return notice("warn",
+    `Partition ${partition} had an open transaction at offset ${offset}, so its records from there on are missing.`,
+    more,
+    h("span.row", button("Search again", again), button("Show uncommitted", showAll)),
+  );
 }
 
 function valueCell(record) {
