@@ -24,8 +24,8 @@ export function link(text, page, parameters, style = "") {
 
 export const named = (row) => `${row.topic}-${row.partition}`;
 export const topicLink = (row) => link(named(row), "topic", { name: row.topic });
-export const recordsLink = ({ topic, partition }, offset) =>
-  link(named({ topic, partition }), "records", { topic, partition, from: "offset", offset });
+export const recordsLink = ({ topic, partition }, offset, committed) =>
+  link(named({ topic, partition }), "records", { topic, partition, from: "offset", offset, committed });
 export const linkTo = (page) => ({ name }) => link(name, page, { name });
 
 export function button(text, onclick, style = "") {

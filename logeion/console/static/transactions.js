@@ -37,7 +37,7 @@ function idTable(visit, list) {
 
 function partitionTable(visit, rows) {
   return wholeTable(visit, "partitions", rows, named, [
-    ["Partition", (row) => recordsLink(row, row.last_stable), "name", "topic,partition"],
+    ["Partition", (row) => recordsLink(row, row.last_stable, false), "name", "topic,partition"],
     ["State", (row) => (row.hanging ? badge("hanging", "bad") : badge("open"))],
     figure("Idle for", "idle_ms", duration),
     detail("Last stable offset", "last_stable"),
