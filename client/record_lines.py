@@ -15,6 +15,7 @@ import json
 from base64 import b64encode
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from json.encoder import encode_basestring
 from typing import NamedTuple
 
@@ -79,7 +80,7 @@ def _format_part(name: str, content: bytes | None, decoded: dict[str, tuple[int 
         try:
             return encode_basestring(content.decode()), ""
         except UnicodeDecodeError:
-            shown, exact = _encode(decode_text(content)), ""
+            shown, exact = encode_basestring(decode_text(content) or ""), ""
     return shown, f'{exact}, "{name}_base64": "{_encode_base64(content)}"'
 
 
@@ -93,6 +94,8 @@ def _format_headers(record: Record) -> tuple[str, str]:
     return shown, f', "headers_base64": {_encode(exact)}'
 
 
+# The records of a batch often share their time.
+@lru_cache(maxsize=64)
 def format_iso_time(timestamp_ms: int) -> str | None:
     """The time in ISO form; None without a timestamp, or for one outside of the calendar."""
     if timestamp_ms == NO_TIMESTAMP:

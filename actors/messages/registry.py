@@ -99,7 +99,7 @@ class DecodeParts(ForUser, frozen=True, kw_only=True):
     cut: int | None
 
 
-class DecodedPart(msgspec.Struct, frozen=True, kw_only=True):
+class DecodedPart(msgspec.Struct, frozen=True, kw_only=True, gc=False, array_like=True):
     """A key or value as JSON, which is longer than ``cut`` only if it is not whole; or else the ``problem``."""
 
     subject: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from logeion.schemas import PayloadError
-from logeion.schemas.framing import Framed, parse_wire_format
+from logeion.schemas.framing import parse_wire_format
 
 from .. import messages as m
 from ..runtime.cluster.permissions import Permissions
@@ -82,16 +82,16 @@ async def decode_keys_and_values(
     store: Store, checkers: Checkers, question: m.DecodeParts, rights: Permissions
 ) -> m.PartsDecoded:
     """The parts whose schemas this node knows and the user may read. Other bytes may only seem to name a schema."""
-    by_schema: dict[int | str, dict[int, Framed]] = {}
+    by_schema: dict[int | str, dict[int, bytes]] = {}
     for place, (data, header) in enumerate(question.parts):
         try:
             framed = parse_wire_format(data, header)
         except PayloadError:
             continue
-        if store.versions_by_identity(framed.schema_id):
-            by_schema.setdefault(framed.schema_id, {})[place] = framed
+        by_schema.setdefault(framed.schema_id, {})[place] = framed.rest
+    known = [(schema_id, frames) for schema_id, frames in by_schema.items() if store.versions_by_identity(schema_id)]
     parts = {}
-    for schema_id, frames in list(by_schema.items())[: None if question.cut is None else SCHEMAS_MAX]:
+    for schema_id, frames in known[: None if question.cut is None else SCHEMAS_MAX]:
         # The schema may also have been deleted during an earlier job.
         if not (
             versions := [
@@ -103,8 +103,8 @@ async def decode_keys_and_values(
             (each for each in versions if not each.deleted and each.subject in question.subjects), versions[0]
         )
         try:
-            sources, framed_parts = store.collect_schema_sources(version.content), list(frames.values())
-            results = await checkers.run_job(Decode(sources, framed_parts, question.cut))
+            sources = store.collect_schema_sources(version.content)
+            results = await checkers.run_job(Decode(sources, schema_id, list(frames.values()), question.cut))
         except RegistryError as error:
             if question.cut is None:
                 raise  # a search would miss these records, and a download would have them in another form

@@ -149,13 +149,16 @@ class Decode:
     """
 
     sources: list[SchemaSource]
-    frames: list[Framed]
+    schema_id: int | str
+    # The ``rest`` of each ``Framed``. Plain bytes are much faster to pickle.
+    rests: list[bytes]
     cut: int | None
 
     def run(self) -> list[tuple[str, str]]:
         schema, results = parsed.get_or_parse(self.sources), []
         end = None if self.cut is None else self.cut + 1
-        for framed in self.frames:
+        for rest in self.rests:
+            framed = Framed(self.schema_id, rest)
             try:
                 payload, indexes = framed.payload_and_indexes(schema.format, schema.message_index_paths)
                 text = format_decoded_json(schema.decode(payload, indexes))[:end]

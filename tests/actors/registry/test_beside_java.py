@@ -152,7 +152,7 @@ def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: 
     command = [sys.executable, "-m", "logeion", "consume", topic, "-n", "1", "-b", logeion_registry.bootstrap]
     assert "may hold Lamp.On" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
     ((text, warning),) = Decode(
-        [SchemaSource(type="PROTOBUF", text=FILE, references=[])], [parse_wire_format(start)], 99
+        [SchemaSource(type="PROTOBUF", text=FILE, references=[])], 1, [parse_wire_format(start).rest], 99
     ).run()
     assert text == '{"why": ""}' and "may hold Lamp.On" in warning
 
