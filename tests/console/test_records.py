@@ -23,6 +23,7 @@ from logeion.testing.clusters import Cluster
 from tests.console.pages import click, control, submit
 from tests.console.test_console import browser, page  # noqa: F401
 from tests.harness.browser import address, running
+from tests.harness.cluster import PATIENT
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 from tests.harness.registry import Rest
@@ -37,8 +38,11 @@ VALUE = 'syntax = "proto3"; message Order { string item = 1; int64 cents = 2; }'
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running(tmp_path_factory.mktemp("records"), nodes=2, settings={"registry.port": "0"}) as cluster:
-        yield cluster
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in PATIENT.items():
+            patch.setenv(name, value)
+        with running(tmp_path_factory.mktemp("records"), nodes=2, settings={"registry.port": "0"}) as cluster:
+            yield cluster
 
 
 @pytest.fixture(scope="module")
