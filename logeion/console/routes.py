@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+import contextlib
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping
 from typing import Protocol
 
 import msgspec
@@ -87,3 +88,12 @@ class Users(Protocol):
 
     def access_info(self, caller: Caller) -> dict[str, object]:
         """The fields of ``/api/access`` about logins and rights."""
+
+
+@contextlib.contextmanager
+def refuse_bad_values() -> Iterator[None]:
+    """Turns the ValueError for something that a person has typed into an ``HttpError``."""
+    try:
+        yield
+    except ValueError as error:
+        raise HttpError(400, str(error)) from None

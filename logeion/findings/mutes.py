@@ -27,10 +27,11 @@ class Muted(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     name: Annotated[str, Meta(max_length=1_000)] = ""
 
 
-class NewMute(Muted, frozen=True):
-    """The request that begins a mute, or gives it a new end."""
+class NewMute(Muted, frozen=True, omit_defaults=True):
+    """The request that begins a mute, or gives it a new end. ``duration`` is ``for_ms`` as a person types it."""
 
     for_ms: Annotated[int, Meta(ge=1, le=1000 * LONGEST_S)] | None = None
+    duration: Annotated[str, Meta(max_length=100)] | None = None
 
 
 class Mute(NamedTuple):

@@ -8,7 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion.cli.kit.common import CliError, parse_setting_lists
-from logeion.cli.kit.units import Duration, convert_setting_units
+from logeion.cli.kit.units import Duration
+from logeion.units import convert_setting_units
 
 seeded = settings(derandomize=True, max_examples=60, deadline=None, database=None)
 MILLISECONDS = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}

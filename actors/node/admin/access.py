@@ -11,11 +11,12 @@ from logeion.client.acls import Acl, guess_principal, matches_no_host, matches_n
 from logeion.client.admin import access
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
-from logeion.console.routes import Call, HttpError
+from logeion.console.routes import Call, HttpError, refuse_bad_values
+from logeion.units import parse_quota
 from logeion.wire.errors import ConfigError, SecurityDisabledError
 
 from ..monitor.queries import Listing
-from .kafka import Body, Destroying, Kafka, Name
+from .kafka import Body, Destroying, Kafka, Name, Value
 
 
 class NewPassword(Body, frozen=True, kw_only=True):
@@ -36,9 +37,9 @@ class Acls(Body, frozen=True, kw_only=True):
 
 
 class QuotaChange(Body, frozen=True, kw_only=True):
-    """New quotas; null removes one."""
+    """New quotas, as numbers or as texts such as 10MB; null removes one."""
 
-    values: Annotated[dict[Name, float | None], Meta(min_length=1, max_length=10)]
+    values: Annotated[dict[Name, float | Value | None], Meta(min_length=1, max_length=10)]
     user: Name | None = None
     client_id: Name | None = None
     ip: Name | None = None
@@ -164,9 +165,9 @@ async def set_quota(kafka: Kafka, call: Call) -> object:
     """``/api/quota/set``."""
     asked = call.parse_body(QuotaChange)
     names = {"user": asked.user, "client_id": asked.client_id, "ip": asked.ip}
+    with refuse_bad_values():
+        values = {key: parse_quota(key, new) if isinstance(new, str) else new for key, new in asked.values.items()}
     whose = " with ".join(f"{kind} {name!r}" for kind, name in names.items() if name is not None)
     text = f"changed the quotas {', '.join(map(repr, asked.values))} of {whose}"
-    await kafka.run_audited_change(
-        call, lambda cluster: Admin(cluster).set_quota(asked.values, **names), "quota_set", text
-    )
+    await kafka.run_audited_change(call, lambda cluster: Admin(cluster).set_quota(values, **names), "quota_set", text)
     return {}

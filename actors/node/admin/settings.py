@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Any, cast
 
+from msgspec.structs import replace
+
 from logeion.client.admin.access import result_or_raise
 from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, TOPIC_RESOURCE, Admin, ConfigValue
 from logeion.client.admin.deletions import predict_topic_deletions
 from logeion.client.admin.retention import resolve_retention
 from logeion.client.net.cluster import Cluster
-from logeion.console.routes import Call, HttpError
+from logeion.console.routes import Call, HttpError, refuse_bad_values
+from logeion.units import convert_settings
 from logeion.wire import apis
 
 from ...settings.resources import TOPIC, format_setting_change
@@ -85,6 +88,8 @@ async def _describe_configs(cluster: Cluster, kind: int, name: str, node: int | 
 async def alter_topic_settings(kafka: Kafka, call: Call) -> object:
     """``/api/topic/configure``."""
     asked = call.parse_body(Changes)
+    with refuse_bad_values():
+        asked = replace(asked, set=convert_settings(asked.set))
     keys = sorted({*asked.set, *asked.unset})
     if not keys:
         raise HttpError(400, "no setting is named", "send `set` or `unset`")

@@ -8,7 +8,8 @@ from msgspec import Meta
 
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
-from logeion.console.routes import Call
+from logeion.console.routes import Call, refuse_bad_values
+from logeion.units import convert_settings
 
 from .kafka import Body, Destroying, Kafka, Name, Value
 
@@ -34,11 +35,13 @@ class Growth(Body, frozen=True, kw_only=True):
 async def create(kafka: Kafka, call: Call) -> object:
     """``/api/topic/create``."""
     asked = call.parse_body(NewTopic)
+    with refuse_bad_values():
+        settings = convert_settings(asked.settings)
 
     async def create_topic(cluster: Cluster) -> None:
         partitions, replicas = asked.partitions or -1, asked.replicas or -1
         await Admin(cluster).create_topic(
-            asked.name, partitions=partitions, replication_factor=replicas, configs=asked.settings
+            asked.name, partitions=partitions, replication_factor=replicas, configs=settings
         )
 
     await kafka.run_audited_change(

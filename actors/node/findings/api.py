@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 
 from logeion.admin_api.access import Need
-from logeion.console.routes import Call, HttpError, Route
+from logeion.console.routes import Call, HttpError, Route, refuse_bad_values
 from logeion.console.time_slices import map_in_time_slices
 from logeion.findings.finding import Finding, Subject, finding_to_json
-from logeion.findings.mutes import BY_OPERATOR, MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mute, Muted, NewMute
+from logeion.findings.mutes import BY_OPERATOR, LONGEST_S, MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mute, Muted, NewMute
 from logeion.progress.verdict import format_age
+from logeion.units import parse_duration
 from logeion.wire.acls import Operation
 from logeion.wire.errors import InvalidConfigError, InvalidRequestError
 
@@ -35,6 +36,19 @@ class FindingsQuery(Listing, frozen=True):
 
 def _is_operator(viewer: Viewer) -> bool:
     return viewer.rights.allows(ALTER_CONFIGS, CLUSTER)
+
+
+def _parse_mute_ms(asked: NewMute) -> int | None:
+    """How long the mute lasts; None is for good."""
+    if asked.duration is None:
+        return asked.for_ms
+    if asked.for_ms is not None:
+        raise HttpError(400, "send `for_ms` or `duration`, not both")
+    with refuse_bad_values():
+        seconds = parse_duration(asked.duration)
+    if not 1 <= seconds <= LONGEST_S:
+        raise HttpError(400, f"a mute lasts from 1 s to {format_age(LONGEST_S * 1000)}, or for good")
+    return int(seconds * 1000)
 
 
 class FindingsApi:
@@ -147,7 +161,8 @@ class FindingsApi:
 
     async def _add_mute(self, call: Call) -> object:
         asked = call.parse_body(NewMute)
-        mute = self._check_mute(call, asked)._replace(until_ms=asked.for_ms and self._now_ms() + asked.for_ms)
+        for_ms = _parse_mute_ms(asked)
+        mute = self._check_mute(call, asked)._replace(until_ms=for_ms and self._now_ms() + for_ms)
         viewer, end = self._identify_viewer(call), str(mute.until_ms or 0)
         if _is_operator(viewer):
             await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=BY_OPERATOR + end))
@@ -155,7 +170,7 @@ class FindingsApi:
             async with self._counting:
                 await self._check_room_for_team(viewer, mute)
                 await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=end))
-        self._record_act(call, "muted", mute, f" for {format_age(asked.for_ms) if asked.for_ms else 'good'}")
+        self._record_act(call, "muted", mute, f" for {format_age(for_ms) if for_ms else 'good'}")
         return mute._asdict()
 
     async def _remove_mute(self, call: Call) -> object:

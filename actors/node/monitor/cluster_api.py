@@ -26,6 +26,7 @@ from .mirror_figures import count_stopped_partitions
 from .queries import Listing, Named, require_topic
 from .service import Monitor
 from .tier_figures import Reports
+from .time_api import resolve_time
 from .user_rights import UserRights
 
 PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
@@ -52,6 +53,7 @@ class ClusterApi:
             Route("/api/topics", Need.READ, self._list_topics, for_users=True),
             Route("/api/topic", Need.READ, self._get_topic, for_users=True),
             Route("/api/events", Need.READ, partial(get_events, monitor, users), for_users=True),
+            Route("/api/time", Need.READ, partial(resolve_time, monitor), for_users=True),
         ]
 
     async def _fetch_log_ends(self) -> tuple[dict[Key, m.LogEnds], int]:

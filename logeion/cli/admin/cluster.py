@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stderr_is_terminal
+from logeion.cli.kit.units import Duration
 from logeion.cli.lifecycle.commands import OF_CLUSTER
 
 if TYPE_CHECKING:
@@ -53,7 +55,7 @@ def cluster() -> None:
 @click.option(
     "--wait",
     "wait_s",
-    type=click.FloatRange(min=0),
+    type=Duration(0, math.inf),
     metavar="SECONDS",
     help="Wait until the cluster is healthy, at most this long.",
 )

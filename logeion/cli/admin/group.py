@@ -11,7 +11,7 @@ import click
 from logeion.cli.admin.delete_offsets import delete_offsets
 from logeion.cli.admin.letters import letters, redrive
 from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
-from logeion.cli.admin.targets import parse_time_option, reset_target_options, yes_or_preview_option
+from logeion.cli.admin.targets import reset_target_options, yes_or_preview_option
 from logeion.cli.kit.common import (
     CliError,
     confirm_or_abort,
@@ -27,6 +27,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
+from logeion.cli.kit.units import parse_time_option
 
 if TYPE_CHECKING:
     from logeion.cli.admin.lag import Row
@@ -292,7 +293,7 @@ def reset(
     """
     if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
-    when = parse_time_option(to_time)
+    when = None if to_time is None else parse_time_option("--to-time", to_time)
     print_target_cluster()
 
     async def plan_or_reset_offsets(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:

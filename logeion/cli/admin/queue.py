@@ -11,7 +11,6 @@ from logeion.cli.admin.letters import letters, redrive
 from logeion.cli.admin.settings import make_group_config_action, print_settings, settings_options
 from logeion.cli.admin.targets import (
     confirm_previewed_change,
-    parse_time_option,
     reset_target_options,
     yes_or_preview_option,
 )
@@ -30,6 +29,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import parse_time_option
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue
@@ -213,7 +213,7 @@ def reset(
     """Move the start of queue NAME: all records from there on become new jobs. The queue must have no workers."""
     if [to_earliest, to_latest, to_offset is not None, to_time is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset and --to-time")
-    when = parse_time_option(to_time)
+    when = None if to_time is None else parse_time_option("--to-time", to_time)
 
     async def plan_reset(cluster: Cluster) -> dict[TopicPartition, tuple[int | None, int]]:
         from logeion.cli.kit.names import resolve_partitions

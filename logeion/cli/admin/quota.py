@@ -19,7 +19,6 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
-from logeion.cli.kit.units import parse_bytes
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -53,13 +52,6 @@ def _entity_from_options(default: tuple[str, ...], **names: str | None) -> dict[
     return names
 
 
-def _parse_quota_value(key: str, text: str) -> float:
-    try:
-        return float(parse_bytes(text))
-    except ValueError:
-        raise click.UsageError(f"{key}={text!r}: write a number, such as 50, 10MB or 512KiB") from None
-
-
 @quota.command("set")
 @click.argument("quotas", nargs=-1, required=True, metavar="KEY=VALUE…")
 @_entity_options
@@ -76,10 +68,13 @@ def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **opti
     actors, and the later attempts of a waiting Fetch. connection_creation_rate allows a burst of ten seconds, and
     closes further connections. Kafka's controller_mutation_rate is refused.
     """
-    values, entity = (
-        {key: _parse_quota_value(key, text) for key, text in parse_setting_lists(quotas, "quota").items()},
-        _entity_from_options(**options),
-    )
+    from logeion.units import parse_quota
+
+    entity = _entity_from_options(**options)
+    try:
+        values = {key: parse_quota(key, text) for key, text in parse_setting_lists(quotas, "quota").items()}
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
     run_with_admin_client(bootstrap, timeout_s, lambda admin: admin.set_quota(values, **entity))
     print_out(f"set {', '.join(f'{key}={value:.15g}' for key, value in values.items())}")
 

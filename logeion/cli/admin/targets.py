@@ -7,8 +7,9 @@ from typing import Any
 
 import click
 
-from logeion.cli.kit.common import parse_timestamp_ms, print_target_cluster
+from logeion.cli.kit.common import print_target_cluster
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
+from logeion.cli.kit.units import TIME_HELP
 
 _OPTIONS = (
     click.option(
@@ -18,7 +19,7 @@ _OPTIONS = (
     click.option("--to-earliest", is_flag=True, help="To the oldest record."),
     click.option("--to-latest", is_flag=True, help="To the end, after the newest record."),
     click.option("--to-offset", type=click.IntRange(min=0), metavar="N", help="To this offset."),
-    click.option("--to-time", metavar="TIME", help="To the first record from this time on, in ISO form or ms."),
+    click.option("--to-time", metavar="TIME", help=f"To the first record from this time on, {TIME_HELP}."),
 )  # fmt: skip
 
 
@@ -33,16 +34,6 @@ def yes_or_preview_option[F: Callable[..., Any]](command: F) -> F:
     """-y/--yes, for commands that first show what they would do."""
     text = "Do not ask for confirmation. Without --yes, a script changes nothing."
     return click.option("-y", "--yes", is_flag=True, help=text)(command)
-
-
-def parse_time_option(text: str | None, option: str = "--to-time", warn_below: float = 1 << 63) -> int | None:
-    """The option's time in milliseconds since 1970. A time without a zone is local time. Raises click.UsageError."""
-    try:
-        return None if text is None else parse_timestamp_ms(text, warn_below)
-    except ValueError as cause:
-        raise click.UsageError(
-            f"{option} {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"
-        ) from None
 
 
 def confirm_previewed_change(yes: bool, output: str, question: str, action: str) -> bool:

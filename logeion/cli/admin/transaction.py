@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -21,6 +22,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import Duration
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -33,7 +35,7 @@ OLDER_THAN_S = 900.0
 def older_than_option[F: Callable[..., Any]](command: F) -> F:
     """--older-than, for commands that look for hanging transactions."""
     return click.option(
-        "--older-than", "older_than_s", type=click.FloatRange(min=0), default=OLDER_THAN_S, show_default=True,
+        "--older-than", "older_than_s", type=Duration(0, math.inf), default=OLDER_THAN_S, show_default=True,
         metavar="SECONDS", help="Count a transaction as hanging only if its last record is this old.",
     )(command)  # fmt: skip
 

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.targets import parse_time_option
 from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
@@ -23,6 +22,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import TIME_HELP, parse_time_option
 
 if TYPE_CHECKING:
     from logeion.client.admin.places import Placed
@@ -38,7 +38,7 @@ NAMED_MAX = 20
 @click.command()
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC[:PARTITION]…")
 @click.option("--before-offset", type=click.IntRange(min=0), metavar="N", help="The records below this offset.")
-@click.option("--before-time", metavar="TIME", help="Up to the first record from this time on, in ISO form or ms.")
+@click.option("--before-time", metavar="TIME", help=f"Up to the first record from this time on, {TIME_HELP}.")
 @click.option("--all", "everything", is_flag=True, help="All records. The topic and its offsets stay.")
 @click.option("--dry-run", is_flag=True, help="Only show where each partition would start.")
 @yes_option
@@ -63,8 +63,8 @@ def trim(
 
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
-    now_ms = time.time() * 1000
-    when = parse_time_option(before_time, "--before-time", warn_below=now_ms)
+    now_ms = time.time_ns() // 1_000_000
+    when = None if before_time is None else parse_time_option("--before-time", before_time, now_ms, warn_below=now_ms)
     if when is not None and when > now_ms:
         raise click.UsageError(f"--before-time {before_time} is in the future; --all deletes all records")
     plan = run_with_cluster_client(

@@ -18,13 +18,13 @@ from logeion.cli.kit.common import (
     create_cluster_client,
     format_count,
     output_option,
-    parse_timestamp_ms,
     print_json,
     translate_file_errors,
 )
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.registry import make_registry_client, registry_url_option
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import TIME_HELP, parse_time_option
 from logeion.cli.kit.user_code import NAMED, import_object
 
 if TYPE_CHECKING:
@@ -35,17 +35,14 @@ if TYPE_CHECKING:
 
 
 def _parse_time_option(context: click.Context, option: click.Parameter, text: str | None) -> int | None:
-    try:
-        return None if text is None else parse_timestamp_ms(text)
-    except ValueError as cause:
-        raise click.BadParameter(f"{cause}; write 2026-11-01T12:30, or milliseconds since 1970") from None
+    return None if text is None else parse_time_option(option.opts[0], text)
 
 
 @click.command()
 @click.argument("topic")
 @click.argument("folder", type=UserPath(file_okay=False, path_type=Path))
 @click.option(
-    "--since", metavar="TIME", callback=_parse_time_option, help="Only records from this time on, in ISO form or ms."
+    "--since", metavar="TIME", callback=_parse_time_option, help=f"Only records from this time on, {TIME_HELP}."
 )
 @click.option("--until", metavar="TIME", callback=_parse_time_option, help="Only records before this time.")
 @click.option("--type", "named", metavar="MODULE:NAME", help="Decode by this logeion.Topic, or by this class as JSON.")

@@ -62,7 +62,9 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                     f"the folder's export was begun with {option} {_format_option_value(before)}, "
                     f"not {_format_option_value(value)}"
                 )
-                raise CliError(message, f"repeat the options of the first run, or {NEW_FOLDER}")
+                # An age means another time in each run.
+                again = f", with {option} {before}" if option in ("--since", "--until") and before is not None else ""
+                raise CliError(message, f"repeat the options of the first run{again}, or {NEW_FOLDER}")
         if self.skipping not in (None, now.skipping):
             message = "an earlier run with --on-decode-error skip has left out records that this run might have"
             raise CliError(message, f"repeat the options of the last run, or {NEW_FOLDER}")

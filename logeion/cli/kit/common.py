@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
-import re
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
@@ -27,6 +27,7 @@ from logeion.cli.kit.terminal import (
     stdout_is_terminal,
     translate_stdout_errors,
 )
+from logeion.cli.kit.units import Duration
 from logeion.profile_files import MISTAKEN_VARIABLES
 from logeion.spelling import parse_key_value_pairs
 
@@ -130,7 +131,7 @@ def connection_options[F: Callable[..., Any]](command: F) -> F:
     """-b/--bootstrap, --timeout and --profile, for commands that talk to brokers."""
     command = profile_option(command)
     command = click.option(
-        "--timeout", "timeout_s", type=click.FloatRange(min=0.01), default=30.0, show_default=True, metavar="SECONDS",
+        "--timeout", "timeout_s", type=Duration(0.01, math.inf), default=30.0, show_default=True, metavar="SECONDS",
         help="How long the command may wait in all.",
     )(command)  # fmt: skip
     return click.option(
@@ -421,30 +422,6 @@ def format_size(size: int | None) -> str | None:
     return f"{size / 1000**power:.1f} {' kMGT'[power]}B" if power else f"{size} B"
 
 
-def parse_timestamp_ms(text: str, warn_below: float = 1 << 63) -> int:
-    """Milliseconds since 1970, from a number or a time in ISO form, such as 20261101. Raises ValueError.
-
-    A time without a zone is local time. Times before 1970 become 0, because negative timestamps have special meanings
-    in Kafka's protocol. An unlikely number gets a warning, unless the caller refuses it: from ``warn_below`` on.
-    """
-    from datetime import datetime
-
-    from logeion.client.time_units import explained_numbers, format_time_unit_warning
-
-    is_date = re.fullmatch(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])", text)
-    if text.removeprefix("-").isdecimal() and not is_date:
-        found = int(text)
-        if found < warn_below and (doubt := format_time_unit_warning(found)):
-            explained_numbers.append(found)
-            print_err(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
-    else:
-        when = datetime.fromisoformat(text)
-        found = int(when.timestamp() * 1000) if when.year >= 1970 else 0
-    if found >= 1 << 63:
-        raise ValueError("the time is too large for milliseconds since 1970")
-    return max(0, found)
-
-
 def parse_key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
     """``key=value`` arguments as a dictionary. Raises a usage error that names the option."""
     found = {}
@@ -472,15 +449,12 @@ def parse_setting_lists(lists: Iterable[str], option: str) -> dict[str, str]:
 
 def convert_units(settings: dict[str, str]) -> dict[str, str]:
     """The settings with Kafka's numbers in place of values such as 7d. Raises CliError, as a broker's refusal does."""
-    from logeion.cli.kit.units import convert_setting_units
+    from logeion.units import convert_settings
 
-    converted = {}
-    for name, text in settings.items():
-        try:
-            converted[name] = convert_setting_units(name, text)
-        except ValueError as error:
-            raise CliError(f"{name}={text} is not valid", str(error)) from None
-    return converted
+    try:
+        return convert_settings(settings)
+    except ValueError as error:
+        raise CliError(str(error)) from None
 
 
 def exit_on_broken_pipe() -> None:

@@ -1,74 +1,38 @@
-"""Times, sizes and rates as people type and read them."""
+"""The options that take a time, a duration or a size. ``logeion.units`` parses them.
+
+Every command imports this module, so the parser is imported only where it is used.
+"""
 
 from __future__ import annotations
 
 import math
-import re
+import time
 from contextlib import suppress
-from fractions import Fraction
 
 import click
 
-_MILLISECOND = Fraction(1, 1000)
-# Each unit in seconds. A capital M is left out, because it may mean a month.
-TIME_UNITS: dict[str, Fraction | int] = {
-    "ms": _MILLISECOND,
-    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
-    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
-    **dict.fromkeys(("h", "hour", "hours"), 3600),
-    **dict.fromkeys(("d", "day", "days"), 86_400),
-    **dict.fromkeys(("w", "week", "weeks"), 7 * 86_400),
-}
-SIZE_UNITS: dict[str, int] = {
-    "": 1,
-    **{prefix: 1000**power for power, prefix in enumerate("kmgt", 1)},
-    **{f"{prefix}i": 1024**power for power, prefix in enumerate("kmgt", 1)},
-}
-# The end of a setting's name says what its number counts.
-_TIME_SETTINGS: dict[str, Fraction | int] = {"ms": _MILLISECOND, "seconds": 1, "minutes": 60, "hours": 3600}
-_SIZE_SETTING = re.compile(r"bytes|throttled.rate|max.request.size|batch.size|buffer.memory")
-_NUMBER = r"([0-9]{1,30}(?:\.[0-9]{1,30})?|\.[0-9]{1,30})"
-_TIME_PART = re.compile(_NUMBER + r" ?([a-z]+) ?")
-_SIZE = re.compile(_NUMBER + r" ?([kmgt]i?|)b?(?:/s)?", re.ASCII | re.IGNORECASE)
+from logeion.cli.kit.terminal import print_err
+
+TIME_HELP = "such as 2026-11-01T12:30, yesterday, or 1h (ago)"
 
 
-def parse_seconds(text: str) -> Fraction:
-    """The seconds in a duration with units. Raises ValueError.
+def parse_time_option(option: str, text: str, now_ms: int | None = None, *, warn_below: float = math.inf) -> int:
+    """The option's time in milliseconds since 1970. Raises click.UsageError.
 
-    >>> float(parse_seconds("1h30m"))
-    5400.0
+    An unlikely number gets a warning, unless the caller refuses it: from ``warn_below`` on.
     """
-    parts = _TIME_PART.findall(text)
-    if not parts or _TIME_PART.sub("", text) or any(unit not in TIME_UNITS for _, unit in parts):
-        raise ValueError("write a duration such as 500ms, 30s, 10m (minutes), 12h, 7d or 2w")
-    return sum((Fraction(number) * TIME_UNITS[unit] for number, unit in parts), Fraction())
+    from logeion.client.time_units import explained_numbers, format_time_unit_warning
+    from logeion.units import parse_time_ms
 
-
-def parse_bytes(text: str) -> Fraction:
-    """The bytes in a size or a rate, with or without a unit. Raises ValueError.
-
-    >>> int(parse_bytes("1.5kB")), int(parse_bytes("1KiB"))
-    (1500, 1024)
-    """
-    if not (found := _SIZE.fullmatch(text.strip())):
-        raise ValueError("write a size such as 500kB, 10MB or 1GiB")
-    return Fraction(found[1]) * SIZE_UNITS[found[2].lower()]
-
-
-def convert_setting_units(name: str, text: str) -> str:
-    """The value as Kafka's number, if it is a duration or a size with a unit. Else it stays. Raises ValueError.
-
-    >>> convert_setting_units("retention.ms", "7d")
-    '604800000'
-    """
-    if not re.fullmatch(r"[0-9.].*[A-Za-z]", text):
-        return text
-    if unit := _TIME_SETTINGS.get(counted := re.split(r"[._]", name)[-1]):
-        number = parse_seconds(text) / unit
-        if number.denominator != 1:
-            raise ValueError(f"the setting counts whole {'milliseconds' if counted == 'ms' else counted}")
-        return str(number)
-    return str(math.ceil(parse_bytes(text))) if _SIZE_SETTING.search(name) else text
+    try:
+        found = parse_time_ms(text, time.time_ns() // 1_000_000 if now_ms is None else now_ms)
+    except ValueError as cause:
+        raise click.UsageError(f"{option} {text!r}: {cause}") from None
+    is_number = text.strip().lstrip("@0") == str(found)
+    if is_number and found < warn_below and (doubt := format_time_unit_warning(found)):
+        explained_numbers.append(found)
+        print_err(f"warning: {doubt}; a time such as 2026-11-01T12:30 needs no unit")
+    return found
 
 
 class Duration(click.types.FloatParamType):
@@ -80,11 +44,15 @@ class Duration(click.types.FloatParamType):
         self._least_s, self._most_s = least_s, most_s
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        text, seconds = str(value), math.nan
-        with suppress(ValueError):
-            seconds = float(parse_seconds(f"{text}s" if re.fullmatch(_NUMBER, text) else text))
+        seconds = value if isinstance(value, float) else math.nan
+        if not isinstance(value, float):
+            from logeion.units import parse_duration
+
+            with suppress(ValueError):
+                seconds = float(parse_duration(str(value)))
         if not self._least_s <= seconds <= self._most_s:
-            limits = f"{format_duration(self._least_s)} to {format_duration(self._most_s)}"
+            most = "on" if self._most_s == math.inf else f"to {format_duration(self._most_s)}"
+            limits = f"{format_duration(self._least_s)} {most}"
             self.fail(f"{value!r} is no time from {limits}; write it as 200ms, 5s or 1m", param, ctx)
         return seconds
 
@@ -101,6 +69,8 @@ class Size(click.types.IntParamType):
 
 
 def _parse_byte_size(text: str) -> int:
+    from logeion.units import parse_bytes
+
     try:
         return int(parse_bytes(text))
     except ValueError:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import time
 from collections.abc import Callable
@@ -10,8 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from logeion.cli.kit.common import parse_timestamp_ms
-from logeion.cli.kit.units import parse_seconds
+from logeion.cli.kit.units import TIME_HELP, parse_time_option
 
 if TYPE_CHECKING:
     from logeion.admin_api.selection import Selection
@@ -23,7 +21,7 @@ _OPTIONS = (
         "--to", "end", metavar="end|N|@TIME",
         help="Where to stop in each partition: before offset N, or at the first record from that time on.",
     ),
-    click.option("--since", metavar="TIME", help="Only records of this time or later: ISO form, ms, or 1h (ago)."),
+    click.option("--since", metavar="TIME", help=f"Only records from this time on, {TIME_HELP}."),
     click.option("--until", metavar="TIME", help="Only records before this time."),
     click.option("-k", "--key", metavar="TEXT", help="Only records with exactly this key."),
     click.option("--contains", metavar="TEXT", help="Only records with this text in the key, the value or a header."),
@@ -69,7 +67,8 @@ def parse_selection(begin: str, given: dict[str, Any], *, committed: bool) -> Wa
     to = "end" if given["end"] is None else given["end"]
     start, end = _parse_position("--from", begin, now_ms), _parse_position("--to", to, now_ms)
     since, until = (
-        None if given[name] is None else _parse_time(f"--{name}", given[name], now_ms) for name in ("since", "until")
+        None if given[name] is None else parse_time_option(f"--{name}", given[name], now_ms)
+        for name in ("since", "until")
     )
     if since is not None and until is not None and since >= until:
         raise click.UsageError(f"--since {given['since']} is not before --until {given['until']}")
@@ -99,28 +98,11 @@ def parse_selection(begin: str, given: dict[str, Any], *, committed: bool) -> Wa
     return Wanted(start, end, given["partitions"], selection)
 
 
-def _parse_time(option: str, text: str, now_ms: int) -> int:
-    """Milliseconds since 1970."""
-    plain = text.removeprefix("@")
-    if plain == "now":
-        return now_ms
-    with contextlib.suppress(ValueError):
-        return max(0, now_ms - int(parse_seconds(plain.removeprefix("-")) * 1000))
-    try:
-        return parse_timestamp_ms(plain)
-    except ValueError as cause:
-        at = "@" * text.startswith("@")
-        raise click.UsageError(
-            f"{option} {text!r}: {cause}; write {at}2026-11-01T12:30, {at}1h for an hour ago, "
-            f"or {at and '@ and '}milliseconds since 1970"
-        ) from None
-
-
 def _parse_position(option: str, text: str, now_ms: int) -> Start:
     from logeion.client.positions import Start
 
     if text.startswith("@"):
-        return Start("time", _parse_time(option, text, now_ms))
+        return Start("time", parse_time_option(option, text, now_ms))
     if text.isdecimal():
         return Start("offset", int(text))
     if text == "end":

@@ -141,14 +141,14 @@ export function setQuota(known) {
     { name, label, required: true, hint: `${DEFAULT} is each one without a quota.`, when: (v) => v.kind.includes(name) }
   ));
   const limits = Object.entries(QUOTAS).map(([name, { label }]) => ({
-    name, label, type: "number", step: "any", value: known?.values[name], placeholder: "no limit", half: true,
+    name, label, value: known?.values[name], placeholder: "no limit", half: true,
     when: ({ kind }) => (known ? Boolean(known.ip) : kind === "ip") === (name === "connection_creation_rate"),
   }));
-  const filled = (values) => Object.keys(QUOTAS).filter((key) => values[key] !== undefined);
+  const filled = (values) => Object.keys(QUOTAS).filter((key) => values[key]?.trim());
   const emptied = (values) =>
-    Object.keys(known?.values ?? {}).filter((key) => key in values && values[key] === undefined);
+    Object.keys(known?.values ?? {}).filter((key) => key in values && !values[key].trim());
   function command(logeion, values) {
-    const [set, gone] = [filled(values).map((key) => `${key}=${values[key]}`), emptied(values)];
+    const [set, gone] = [filled(values).map((key) => `${key}=${values[key].trim()}`), emptied(values)];
     const commands = Object.entries({ set: set.length || gone.length ? set : ["KEY=VALUE"], delete: gone });
     const entity = entityOptions(known ?? values);
     return commands.filter(([, words]) => words.length).map(([verb, words]) => logeion(`quota ${verb}`, words, entity))
@@ -156,7 +156,7 @@ export function setQuota(known) {
   }
   act({
     title: known ? `Change the quota of ${whose(known)}` : "Add a quota",
-    intro: "Each node counts for itself.",
+    intro: "Each node counts for itself. Bytes take units, such as 10MB.",
     fields: known ? limits : [{ name: "kind", label: "For", options }, ...names, ...limits],
     verb: known ? "Change" : "Add",
     command,
@@ -184,6 +184,6 @@ export function deleteQuota(quota) {
 
 /** A key without a value is removed. */
 function changeQuota(quota, keys, values) {
-  const changes = Object.fromEntries(keys.map((key) => [key, values[key] ?? null]));
+  const changes = Object.fromEntries(keys.map((key) => [key, values[key]?.trim() || null]));
   return post("quota/set", { ...Object.fromEntries(entityOf(quota)), values: changes });
 }

@@ -22,13 +22,17 @@ export const duration = known((ms) => {
   return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${count(ms / 86_400_000)} days`;
 });
 
-/** The local time with milliseconds, and with the date unless that is today. */
+/** The local date and time with milliseconds; undefined if no date has this number. */
+export function localTime(ms) {
+  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  return ms < 0 || Number.isNaN(local.getTime()) ? undefined : local.toISOString().slice(0, -1).replace("T", " ");
+}
+
+/** `localTime`, without the date if that is today. */
 export function moment(ms) {
-  const date = new Date(ms);
-  const local = new Date(ms - date.getTimezoneOffset() * 60_000);
-  if (ms < 0 || Number.isNaN(local.getTime())) return "–";
-  const [day, time] = local.toISOString().slice(0, -1).split("T");
-  return date.toDateString() === new Date().toDateString() ? time : `${day} ${time}`;
+  const text = localTime(ms);
+  if (!text) return "–";
+  return new Date(ms).toDateString() === new Date().toDateString() ? text.split(" ")[1] : text;
 }
 
 export function plural(number, noun) {

@@ -1,12 +1,14 @@
 // The one kind of form: fields, a preview, the command that does the same, and the node's refusal.
 //
-// A field has a `name`, a `label` if that differs, and attributes of its input. `type` may also be "lines", or "checks"
-// of `options`; `options` alone make a list. `hint` explains the field, and `when(values)` says whether it applies.
+// A field has a `name`, a `label` if that differs, and attributes of its input. `type` may also be "lines", "time", or
+// "checks" of `options`; `options` alone make a list. `hint` explains the field, and `when(values)` says whether it
+// applies.
 
 import { dialog, openDialog } from "./dialogs.js";
 import { h, show } from "./dom.js";
 import { capital, sentence } from "./format.js";
 import { button, choice, copyButton, notice, previewTable } from "./parts.js";
+import { timeInput } from "./times.js";
 
 const PREVIEW_AFTER_MS = 250;
 
@@ -148,8 +150,8 @@ function control(field, index) {
     return labelled(input, (text) => (text ? Number(text) : undefined));
   }
   if (type === "time") {
-    const input = h("input", { type: "datetime-local", step: 1, ...attributes });
-    return labelled(input, (text) => (text ? Math.max(new Date(text).getTime(), 0) : undefined));
+    const { input, meaning, read } = timeInput(attributes, value);
+    return wrapped(read, h("label", { for: id }, h("span", label)), input, meaning);
   }
   return labelled(h("input", { type, value, ...attributes }), String);
 }

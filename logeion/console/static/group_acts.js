@@ -4,7 +4,8 @@ import { act } from "./acts.js";
 import { post } from "./api.js";
 import { count, plural } from "./format.js";
 import { bold, figure, named, notice } from "./parts.js";
-import { isoTime, PLACE_FIELDS } from "./topic_acts.js";
+import { isoTime } from "./times.js";
+import { PLACE_FIELDS } from "./topic_acts.js";
 
 const TARGETS = {
   earliest: "The oldest record",

@@ -8,7 +8,8 @@ import { bytes } from "./format.js";
 import { pairs } from "./forms.js";
 import { link, notice } from "./parts.js";
 import { piped, quote, UNSEEN } from "./shell.js";
-import { isoTime, partitionField } from "./topic_acts.js";
+import { isoTime } from "./times.js";
+import { partitionField } from "./topic_acts.js";
 
 // The browser needs the file's address until it has begun to save.
 const SAVING_MS = 60_000;

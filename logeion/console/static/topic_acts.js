@@ -6,6 +6,7 @@ import { h } from "./dom.js";
 import { bytes, count, plural, sentence } from "./format.js";
 import { pairs } from "./forms.js";
 import { address, bold, figure, notice } from "./parts.js";
+import { isoTime } from "./times.js";
 
 export function createTopic() {
   const settings = (text) => pairs(text).map(([key, value]) => [key.trim(), value?.trim() ?? ""]);
@@ -15,7 +16,7 @@ export function createTopic() {
       { name: "name", required: true, maxlength: 249, placeholder: "orders" },
       { name: "partitions", type: "number", min: 1, placeholder: "default", half: true },
       { name: "replicas", type: "number", min: 1, placeholder: "default", half: true },
-      { name: "settings", type: "lines", hint: "One on each line, such as retention.ms=86400000" },
+      { name: "settings", type: "lines", hint: "One on each line, such as retention.ms=7d" },
     ],
     verb: "Create",
     command: (logeion, values) => logeion("topic create", [values.name || "NAME"], {
@@ -35,7 +36,7 @@ export function configureTopic(name, setting) {
   const inherit = { name: "inherit", label: `Use the inherited value: ${setting.inherited}`, type: "checkbox" };
   const title = `Change ${setting.name} of ${name}`;
   const command = (logeion, { inherit, value }) =>
-    logeion("topic config", [name], inherit ? { "--unset": setting.name } : { "--set": `${setting.name}=${value}` });
+    logeion("topic config", [name], inherit ? { "--unset": setting.name } : { "--set": `${setting.name}=${value.trim()}` });
   async function change({ inherit, value }, confirm) {
     const asked = inherit ? { unset: [setting.name] } : { set: { [setting.name]: value.trim() } };
     await post("topic/configure", { name, confirm, ...asked });
@@ -85,16 +86,11 @@ export function growTopic({ name, partitions: now }) {
 /** The fields for the offset or the time that a field named "to" asks for. */
 export const PLACE_FIELDS = [
   { name: "offset", type: "number", required: true, half: true, when: ({ to }) => to === "offset" },
-  { name: "time_ms", label: "Local time", type: "time", required: true, half: true, when: ({ to }) => to === "time" },
+  { name: "time_ms", label: "Time", type: "time", required: true, when: ({ to }) => to === "time" },
 ];
 
 export function partitionField({ partitions }, placeholder) {
   return { name: "partition", type: "number", max: partitions - 1, placeholder, half: true };
-}
-
-/** A time for a command. It names its zone, because the command may run in another one. */
-export function isoTime(ms) {
-  return ms === undefined ? "TIME" : new Date(ms).toISOString().replace(".000", "");
 }
 
 const NAMED_MAX = 10;
