@@ -24,6 +24,7 @@ from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.paths import UserFile
 from logeion.cli.kit.registry import registry_url_option, run_with_registry
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
+from logeion.cli.kit.units import Duration
 from logeion.cli.records.csv_options import build_reader_options, csv_options
 
 if TYPE_CHECKING:
@@ -121,7 +122,7 @@ def _parse_headers(
     help="Publish all of the input or nothing, and each file only once: a second try adds nothing.",
 )  # fmt: skip
 @click.option(
-    "--transaction-timeout", type=click.IntRange(1, 2_000_000), metavar="SECONDS",
+    "--transaction-timeout", type=Duration(1, 2_000_000), metavar="SECONDS",
     help="Abort the --transaction after this time.  [default: 60 to 900, by the input's size]",
 )  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Publish nothing: show what was guessed, and the first records.")
@@ -147,7 +148,7 @@ def produce(
     message: str | None,
     key_subject: str | None,
     transaction: bool,
-    transaction_timeout: int | None,
+    transaction_timeout: float | None,
     dry_run: bool,
     output: str,
     bootstrap: str,
@@ -219,7 +220,7 @@ def produce(
 
         reader = None if options is None else items(names)
         sources, fingerprint, rows, largest = prescan_input(sources, reader, joins=transaction)
-        once = Once(topic, fingerprint, transaction_timeout) if transaction else None
+        once = Once(topic, fingerprint, round(transaction_timeout or 0) or None) if transaction else None
     # The place of each record is only printed for input that is typed or piped, not for files.
     each = stdout_is_terminal() and total_bytes(sources) is None and output != "json"
     publishing = Publishing(topic, sources, names, items, each)
