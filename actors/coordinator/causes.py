@@ -41,6 +41,8 @@ def record_rebalance_cause(
             generation=generation,
             cause=cause,
             member_id=member.member_id[:TEXT_MAX],
+            # The workers of a queue have none.
+            instance_id=(getattr(member, "instance_id", None) or "")[:TEXT_MAX],
             client_id=member.client_id[:TEXT_MAX],
             host=member.client_host.removeprefix("/"),
             timeout_ms=session_timeout_ms if cause == "expired" else member.rebalance_timeout_ms,

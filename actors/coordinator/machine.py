@@ -25,6 +25,7 @@ from .classic import INCONSISTENT, UNKNOWN_MEMBER, ClassicGroup
 from .classic import State as ClassicState
 from .consumer import JOIN, ConsumerGroup, MayDescribe
 from .offsets import Offsets
+from .outside_commits import OutsideCommits
 from .records import (
     ClassicValue,
     ConsumerValue,
@@ -77,6 +78,7 @@ class GroupMachine:
         self.settings: GroupsSection = settings
         self.membership: ClassicGroup | ConsumerGroup | ShareGroup | None = None
         self.offsets: Offsets = Offsets(group, settings)
+        self._outside_commits = OutsideCommits()
         self.topics: Known = {}
         """Name to (id, partitions) of every topic, from the metadata image; ``on_topics_changed`` replaces it."""
         self.partitions: int = 0
@@ -434,6 +436,9 @@ class GroupMachine:
         )
         if code:
             return m.OffsetsCommitted(code=code)
+        if request.quiet_ms > 0 and self._outside_commits.is_too_soon(request, self.offsets.committed, now):
+            return m.OffsetsCommitted(code=errors.NonEmptyGroupError.code)
+        self._outside_commits.note(request, now)
         records, codes = self.offsets.commit(request.offsets, now, pending=transaction is not None)
         if transaction is None:
             step.records += records

@@ -50,4 +50,6 @@ def list_awaited_members(members: list[DescribedMember]) -> list[Member]:
 
 
 def _make_member(member_id: str, saved: SavedMember | MemberValue | ShareMemberValue | DescribedMember) -> Member:
-    return Member(member_id[-TEXT_MAX:], saved.client_id[:TEXT_MAX], saved.client_host.lstrip("/"))
+    instance = None if isinstance(saved, ShareMemberValue) else saved.instance_id
+    host = saved.client_host.lstrip("/")
+    return Member(member_id[-TEXT_MAX:], saved.client_id[:TEXT_MAX], host, instance and instance[-TEXT_MAX:])

@@ -168,7 +168,7 @@ class CommitOffsets(Message, frozen=True, kw_only=True):
     """Gateway to Coordinator: commit all of these offsets or none.
 
     ``generation`` holds the member epoch in a consumer group. It is -1, without a member id, for a client that is not a
-    member.
+    member. ``quiet_ms`` is as in ``OffsetCommitRequest``.
     """
 
     group: str
@@ -177,6 +177,7 @@ class CommitOffsets(Message, frozen=True, kw_only=True):
     offsets: list[OffsetToCommit]
     instance_id: str | None = None
     transaction: InTransaction | None = None
+    quiet_ms: int = -1
 
 
 class OffsetsCommitted(Message, frozen=True, kw_only=True):
@@ -447,6 +448,7 @@ class RebalanceCaused(Message, frozen=True, kw_only=True):
     generation: int
     cause: Cause
     member_id: str = ""
+    instance_id: str = ""
     client_id: str = ""
     host: str = ""
     timeout_ms: int = 0

@@ -1,4 +1,4 @@
-"""What a trim would do: the bytes that it frees, and the groups that lose unread records."""
+"""A trim for the command and the console: whether it can work, the bytes that it frees, and who loses records."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple, cast
 
 from logeion.wire import apis
-from logeion.wire.errors import GroupIdNotFoundError, LogeionError
+from logeion.wire.errors import GroupIdNotFoundError, InvalidTopicError, LogeionError, PolicyViolationError
 from logeion.wire.receipts import is_receipt_group
 
 from .. import clock
@@ -17,6 +17,7 @@ from ..consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
 from ..consumer.scan import for_each_concurrently
 from ..net.cluster import Cluster
 from ..positions import TopicPartition, partitions_by_topic
+from .admin import Admin
 from .groups import GroupListing
 from .places import Placed
 from .probe import fetch_record_end_offsets
@@ -43,6 +44,30 @@ class TrimEffects(NamedTuple):
         """The fields of the command's and the route's JSON."""
         groups = [{"group": group, "unread": unread} for group, unread in self.unread.items()]
         return {"freed_bytes": self.freed_bytes, "groups": groups, "all_groups": self.all_groups}
+
+
+async def check_trimmable(cluster: Cluster, topic: str) -> None:
+    """Raises the refusal that a trim would get. A user who may not read the settings learns of it only at the trim."""
+    if (await cluster.topic(topic)).internal:
+        raise InvalidTopicError(f"topic {topic!r} is internal, so it cannot be trimmed")
+    policy = "delete"
+    with suppress(LogeionError):
+        settings = await Admin(cluster).topic_configs(topic)
+        policy = next((row.value for row in settings if row.name == "cleanup.policy" and row.value), policy)
+    if "compact" in policy and "delete" not in policy:
+        raise _make_compacted_error(topic)
+
+
+async def delete_oldest_records(cluster: Cluster, where: TopicPartition, before: int) -> None:
+    """``Admin.delete_records``, whose refusal has the words of ``check_trimmable``."""
+    try:
+        await Admin(cluster).delete_records(*where, before)
+    except PolicyViolationError as error:
+        raise _make_compacted_error(where.topic) from error
+
+
+def _make_compacted_error(topic: str) -> PolicyViolationError:
+    return PolicyViolationError(f"topic {topic!r} is only compacted, and a trim needs delete in its cleanup.policy")
 
 
 async def predict_trim_effects(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEffects:

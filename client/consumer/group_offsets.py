@@ -133,8 +133,12 @@ class GroupOffsets:
         epochs: Mapping[TopicPartition, int] | None = None,
         *,
         deadline_s: float | None = None,
+        quiet_ms: int = 0,
     ) -> None:
-        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
+        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members.
+
+        A consumer passes ``quiet_ms=-1``. Above 0, Logeion raises NonEmptyGroupError if one has committed so lately.
+        """
         notes, wrote = metadata or {}, epochs or {}
         rest = list(offsets.items())
         while rest:
@@ -151,6 +155,7 @@ class GroupOffsets:
             request = apis.OffsetCommitRequest(
                 group_id=group,
                 topics=[apis.OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
+                quiet_ms=quiet_ms,
             )
             answer = await self.call_coordinator(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse, deadline_s)
             for topic in answer.topics:

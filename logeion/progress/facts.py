@@ -15,11 +15,12 @@ Schedule = tuple[tuple[int, int], ...]
 
 
 class Member(msgspec.Struct, frozen=True, gc=False):
-    """A member of a group."""
+    """A member of a group. A static member has an ``instance``, as each consumer under ``logeion run`` does."""
 
     id: str
     client_id: str
     host: str
+    instance: str | None = None
 
     @property
     def is_cli_consumer(self) -> bool:

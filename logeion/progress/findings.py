@@ -313,7 +313,10 @@ def _find_hot_partitions(group: str, verdicts: Sequence[Verdict]) -> Iterator[tu
 
 
 def _format_member(member: Member | None) -> str:
-    return f"client {member.client_id!r} at {member.host}" if member else "an unknown client"
+    if member is None:
+        return "an unknown client"
+    instance = f"instance {member.instance!r} of " if member.instance else ""
+    return f"{instance}client {member.client_id!r} at {member.host}"
 
 
 def _format_partitions(rows: Sequence[Verdict]) -> str:

@@ -149,6 +149,7 @@ async def offset_commit(
             member_id=request.member_id,
             instance_id=request.group_instance_id,
             offsets=commit.size_checked_offsets(request.group_id),
+            quiet_ms=request.quiet_ms,
         )
         # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
         answer = await groups.call_coordinator(request.group_id, message, m.OffsetsCommitted, COMMIT_S)

@@ -47,6 +47,7 @@ _STATUSES: dict[type[errors.LogeionError], int] = {
     errors.ResourceNotFoundError: 404,
     errors.TopicAlreadyExistsError: 409,
     errors.UnknownMemberIdError: 409,
+    errors.NonEmptyGroupError: 409,
     GroupHeldError: 409,
 }
 

@@ -8,7 +8,8 @@ from msgspec import Meta
 
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.places import Place, Placed, resolve_target_offsets
-from logeion.client.admin.trims import PREDICT_S, predict_trim_effects
+from logeion.client.admin.resets import reset_offsets
+from logeion.client.admin.trims import PREDICT_S, check_trimmable, delete_oldest_records, predict_trim_effects
 from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -76,9 +77,9 @@ async def trim_topic(kafka: Kafka, call: Call) -> object:
         kafka.users.require_permission(call, DELETE, TOPIC, asked.name)
 
     async def resolve_trim_offsets(cluster: Cluster) -> dict[TopicPartition, Placed]:
-        return await resolve_target_offsets(
-            cluster, await resolve_topic_partitions(cluster, asked.name, asked.partition), place
-        )
+        partitions = await resolve_topic_partitions(cluster, asked.name, asked.partition)
+        await check_trimmable(cluster, asked.name)
+        return await resolve_target_offsets(cluster, partitions, place)
 
     found = await kafka.run_query(call, resolve_trim_offsets)
     for where, placed in found.items():
@@ -93,7 +94,7 @@ async def trim_topic(kafka: Kafka, call: Call) -> object:
 
     async def trim_partitions(cluster: Cluster) -> None:
         async def trim_partition(where: TopicPartition) -> None:
-            await Admin(cluster).delete_records(*where, cuts[where])
+            await delete_oldest_records(cluster, where, cuts[where])
 
         await for_each_concurrently(cuts, trim_partition)
 
@@ -126,7 +127,7 @@ async def reset_group_offsets(kafka: Kafka, call: Call) -> object:
 
     async def commit_offsets(cluster: Cluster) -> None:
         try:
-            await Admin(cluster).commit_group_offsets(asked.name, new)
+            await reset_offsets(cluster, asked.name, new)
         except UnknownMemberIdError as error:
             raise HttpError(409, f"group {asked.name} has members", "stop the group's consumers first") from error
 

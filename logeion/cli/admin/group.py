@@ -153,6 +153,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     )
     print_findings(*attention)
     columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
+    if any(row.instance for row in rows):
+        columns.append("instance")
     if stdout_is_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
         columns.remove("member")
     lines = [
@@ -289,7 +291,8 @@ def reset(
 ) -> None:
     """Move the committed positions of group NAME. The group must have no members.
 
-    --shift-by reads the records that it counts.
+    A consumer that assigns its own partitions must be stopped too. After its last commit, the reset waits up to seven
+    seconds to be sure of that. --shift-by reads the records that it counts.
     """
     if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
         raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
@@ -300,6 +303,8 @@ def reset(
         from logeion.cli.admin.lag import describe_group
         from logeion.client.admin.groups import Groups
         from logeion.client.admin.places import Place, resolve_target_offsets
+        from logeion.client.admin.resets import reset_offsets
+        from logeion.errors import NonEmptyGroupError
 
         groups = Groups(cluster)
         committed = await groups.group_offsets(name)
@@ -316,7 +321,11 @@ def reset(
                     f"group {name!r} has {len(info.members)} members, whose commits would overwrite the new positions",
                     f"stop the group's consumers first; `{format_cli_command('group members', name)}` shows them",
                 )
-            await groups.commit_group_offsets(name, {where: new for where, _, new in moved})
+            waiting = f"group {name!r} has just committed; waiting a few seconds to see whether that goes on"
+            try:
+                await reset_offsets(cluster, name, {where: new for where, _, new in moved}, lambda: print_err(waiting))
+            except NonEmptyGroupError as error:
+                raise CliError(str(error)) from None
         return [(where.topic, where.partition, before, new) for where, before, new in moved]
 
     moved = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: plan_or_reset_offsets(cluster, yes))

@@ -172,7 +172,8 @@ def assess_partition_progress(info: GroupInfo, rows: list[Row], known: GroupVerd
         history = nodes.history if nodes else NO_HISTORY
         if nodes and nodes.committed != row.committed:
             history = history.with_stall_counters_reset()
-        member = None if row.member is None else Member(row.member, row.client or "", (row.host or "").lstrip("/"))
+        host = (row.host or "").lstrip("/")
+        member = None if row.member is None else Member(row.member, row.client or "", host, row.instance)
         verdict = assess_progress(
             row.topic, row.partition, row.committed, row.log_bounds, member, history, unassigned=unassigned
         )

@@ -41,6 +41,7 @@ class Row(NamedTuple):
     start: int | None = None
     # The offsets of markers and aborted records just before ``end``. They are asked for only if a group lags.
     trailing: int = 0
+    instance: str | None = None
 
     @property
     def log_bounds(self) -> Bounds | None:
@@ -124,6 +125,7 @@ async def fetch_lag_rows(infos: Sequence[GroupInfo], cluster: Cluster) -> list[l
             None if owner is None else owner.client_id,
             starts.get(where),
             max(0, ends[where] - last[where]) if where in last else 0,
+            None if owner is None else owner.instance_id,
         )
 
     return [

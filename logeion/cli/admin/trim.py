@@ -112,10 +112,16 @@ async def _plan_trim(
 ) -> dict[TopicPartition, Placed]:
     from logeion.cli.kit.names import resolve_partitions
     from logeion.client.admin.places import Place, resolve_target_offsets
+    from logeion.client.admin.trims import check_trimmable
+    from logeion.errors import InvalidTopicError, PolicyViolationError
 
-    plan = await resolve_target_offsets(
-        cluster, await resolve_partitions(cluster, topics), Place(offset=offset, time_ms=time_ms)
-    )
+    partitions = await resolve_partitions(cluster, topics)
+    for topic in dict.fromkeys(where.topic for where in partitions):
+        try:
+            await check_trimmable(cluster, topic)
+        except (InvalidTopicError, PolicyViolationError) as cause:
+            raise _explain_refusal(cause, topic) from cause
+    plan = await resolve_target_offsets(cluster, partitions, Place(offset=offset, time_ms=time_ms))
     for where, placed in plan.items():
         # A digit too many must not empty a partition.
         if offset is not None and offset > placed.end:
@@ -128,18 +134,24 @@ async def _plan_trim(
 
 async def _delete_records(cluster: Cluster, cuts: dict[TopicPartition, int]) -> None:
     """Cuts at the offsets that were shown, so the records that have come since then stay."""
-    from logeion.client.admin.admin import Admin
-    from logeion.errors import LogeionError, PolicyViolationError
+    from logeion.client.admin.trims import delete_oldest_records
+    from logeion.errors import LogeionError
 
     for done, (where, offset) in enumerate(cuts.items()):
         try:
-            await Admin(cluster).delete_records(where.topic, where.partition, offset)
+            await delete_oldest_records(cluster, where, offset)
         except LogeionError as cause:
-            error = as_cli_error(cause)
-            if isinstance(cause, PolicyViolationError):
-                error.hint = (
-                    f"`{format_cli_command(f'topic config {where.topic}')}` shows cleanup.policy, "
-                    "which must have delete"
-                )
+            error = _explain_refusal(cause, where.topic)
             message = f"{error.message}; trimmed before that: {format_count(done, 'partition')}"
             raise CliError(message, error.hint, error.exit_code) from cause
+
+
+def _explain_refusal(cause: Exception, topic: str) -> CliError:
+    from logeion.errors import InvalidTopicError, PolicyViolationError
+
+    error = as_cli_error(cause)
+    if isinstance(cause, PolicyViolationError):
+        error.hint = f"`{format_cli_command('topic config', topic)}` shows cleanup.policy, which must have delete"
+    elif isinstance(cause, InvalidTopicError):
+        error.hint = ""
+    return error

@@ -579,7 +579,7 @@ class KafkaConsumer(Iterator[ConsumerRecord], Collectable):
         offsets = {tp: at.offset for tp, at in wanted.items()}
         notes = {tp: at.metadata for tp, at in wanted.items()}
         epochs = {tp: at.leader_epoch for tp, at in wanted.items()}
-        await GroupOffsets(self._cluster).commit(self._group, offsets, notes, epochs, deadline_s=limit_s)
+        await GroupOffsets(self._cluster).commit(self._group, offsets, notes, epochs, deadline_s=limit_s, quiet_ms=-1)
 
     async def _wait_for_async_commits(self, timeout_s: float | None = None) -> None:
         """Waits for the results of ``commit_async``. Each commit has its own deadline."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ..fields import ZERO_UUID, Bool, Int16, Int32, Int64, Nullable, Since, String, Struct, Until, Uuid
+from ..fields import OWN_TAG, ZERO_UUID, Bool, Int16, Int32, Int64, Nullable, Since, String, Struct, Tagged, Until, Uuid
 
 
 class OffsetCommitRequestPartition(Struct):
@@ -33,6 +33,9 @@ class OffsetCommitRequest(Struct):
     group_instance_id: Annotated[String | None, Since(7)] = None
     retention_time_ms: Annotated[Int64, Until(4)] = -1
     topics: list[OffsetCommitRequestTopic] = []
+    # Only Logeion: from 0 on, this is an administrator's commit. It gets NON_EMPTY_GROUP if a consumer without
+    # membership has committed in one of its partitions within this time.
+    quiet_ms: Annotated[Int32, Since(8), Tagged(OWN_TAG)] = -1
 
 
 class OffsetCommitResponsePartition(Struct):
