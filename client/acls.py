@@ -9,6 +9,7 @@ from typing import Any, Literal, TypedDict, cast, get_type_hints
 
 import msgspec
 
+from logeion.spelling import check_typed_name
 from logeion.wire import apis
 from logeion.wire.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Permission, ResourceType
 from logeion.wire.errors import ConfigError
@@ -90,18 +91,23 @@ def guess_principal(name: str) -> str:
     return name if re.match(r"([A-Z][A-Za-z]*|user|group):", name) else f"User:{name}"
 
 
-def matches_no_topic(name: str, prefixed: bool) -> bool:
-    """Whether an ACL about this name could never apply to a topic, because * is no pattern."""
-    return "*" in name and (name != WILDCARD or prefixed)
-
-
-def matches_no_host(host: str) -> bool:
-    """Whether an ACL with this host could never apply, because the host is no address or network."""
-    try:
-        ipaddress.ip_network(host, strict=False)
-    except ValueError:
-        return host != WILDCARD
-    return False
+def check_typed_acl(acl: Acl) -> None:
+    """Raises ValueError for an ACL that a person has typed, and that would not apply to what they mean."""
+    kind, _, user = acl.principal.partition(":")
+    noun = acl.resource.replace("_", " ")
+    for what, name in (("principal", kind), (kind.lower(), user), (noun, acl.name), ("host", acl.host)):
+        check_typed_name(what, name)
+    if user != WILDCARD and user.endswith(WILDCARD):
+        raise ValueError(f"no {kind.lower()} matches {user!r}: write a whole name, or * alone")
+    if WILDCARD in (acl.name[0], acl.name[-1]) and (acl.name != WILDCARD or acl.prefixed):
+        raise ValueError(f"no {noun} matches {acl.name!r}: write * alone, or leave it out and make the ACL prefixed")
+    if acl.resource == "topic" and not re.fullmatch(r"[A-Za-z0-9._-]+|\*", acl.name):
+        raise ValueError(f"no topic matches {acl.name!r}: a topic's name has only letters, digits, '.', '_' and '-'")
+    if acl.host != WILDCARD:
+        try:
+            ipaddress.ip_network(acl.host, strict=False)
+        except ValueError:
+            raise ValueError(f"no client has the host {acl.host!r}: write an IP address or a network") from None
 
 
 def to_wire_fields(acl: Acl) -> tuple[int, str, int, str, str, int, int]:

@@ -9,6 +9,7 @@ from typing import Any, Unpack
 
 import msgspec
 
+from logeion.spelling import check_typed_name
 from logeion.wire import apis, scram
 from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
 
@@ -211,6 +212,15 @@ async def delete_user(admin: Access, name: str) -> list[str]:
     if not results:
         raise ResourceNotFoundError(f"there is no user {name!r}; a user of sasl.users_file is deleted in that file")
     return [result.warning for result in results if result.warning]
+
+
+def check_typed_quota(names: Mapping[str, str | None]) -> None:
+    """Raises ValueError if a quota for this ``user``, ``client_id`` or ``ip`` would not apply to whom it means."""
+    for kind, name in names.items():
+        noun = kind.replace("_", " ")
+        check_typed_name(noun, name or "")
+        if name and name.endswith("*"):
+            raise ValueError(f"no {noun} matches {name!r}: write a whole name, or {DEFAULT} for each one")
 
 
 def _split_into_batches(acls: Iterable[Acl]) -> list[list[Acl]]:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from collections.abc import Sequence
+from typing import Annotated, cast
 
 from msgspec import Meta
 from msgspec.structs import replace
 
-from logeion.client.acls import Acl, guess_principal, matches_no_host, matches_no_topic
+from logeion.client.acls import Acl, check_typed_acl, guess_principal
 from logeion.client.admin import access
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError, refuse_bad_values
+from logeion.spelling import check_typed_name, has_unseen_characters, show_name
 from logeion.units import parse_quota
 from logeion.wire.errors import ConfigError, SecurityDisabledError
 
@@ -49,12 +51,21 @@ def _any_name_matches(query: Listing, *names: str | None) -> bool:
     return not query.match or any(query.match.lower() in name.lower() for name in names if name)
 
 
+def _paginate(query: Listing, rows: Sequence[object], *fields: str) -> object:
+    """The page. ``quoted`` says how to show each name in these fields that looks like another name."""
+    page = query.paginate(rows)
+    names = (getattr(row, field) or "" for row in cast(Sequence[object], page["rows"]) for field in fields)
+    quoted = {name: shown for name in names if (shown := show_name(name)) != name}
+    return {**page, "quoted": quoted} if quoted else page
+
+
 async def list_users(kafka: Kafka, call: Call) -> object:
     """``/api/users``."""
     query = call.parse_query(Listing)
 
     async def fetch_users(cluster: Cluster) -> object:
-        return query.paginate([user for user in await Admin(cluster).users() if _any_name_matches(query, user.name)])
+        found = [user for user in await Admin(cluster).users() if _any_name_matches(query, user.name)]
+        return _paginate(query, found, "name")
 
     return await kafka.run_query(call, fetch_users)
 
@@ -65,11 +76,10 @@ async def list_acls(kafka: Kafka, call: Call) -> object:
 
     async def fetch_acls(cluster: Cluster) -> object:
         try:
-            return query.paginate(
-                [acl for acl in await Admin(cluster).acls() if _any_name_matches(query, acl.principal, acl.name)]
-            )
+            found = [acl for acl in await Admin(cluster).acls() if _any_name_matches(query, acl.principal, acl.name)]
         except SecurityDisabledError:
             return {"off": True}
+        return _paginate(query, found, "principal", "name", "host")
 
     return await kafka.run_query(call, fetch_acls)
 
@@ -80,9 +90,8 @@ async def list_quotas(kafka: Kafka, call: Call) -> object:
 
     async def fetch_quotas(cluster: Cluster) -> object:
         found = await Admin(cluster).quotas()
-        return query.paginate(
-            [quota for quota in found if _any_name_matches(query, quota.user, quota.client_id, quota.ip)]
-        )
+        found = [quota for quota in found if _any_name_matches(query, quota.user, quota.client_id, quota.ip)]
+        return _paginate(query, found, "user", "client_id", "ip")
 
     return await kafka.run_query(call, fetch_quotas)
 
@@ -92,6 +101,11 @@ async def set_user_password(kafka: Kafka, call: Call) -> object:
     if call.caller.exposure:
         raise HttpError(403, call.caller.exposure)
     asked = call.parse_body(NewPassword)
+    if has_unseen_characters(asked.name):
+        users = await kafka.run_query(call, lambda cluster: Admin(cluster).users())
+        if all(user.name != asked.name for user in users):
+            with refuse_bad_values():
+                check_typed_name("user", asked.name)
     text = f"set the password of user {asked.name!r}"
     await kafka.run_audited_change(
         call, lambda cluster: Admin(cluster).set_user(asked.name, asked.password), "user_set", text
@@ -131,11 +145,9 @@ def _with_guessed_principal(acl: Acl) -> Acl:
 async def create_acls(kafka: Kafka, call: Call) -> object:
     """``/api/acl/create``."""
     named, text = _parse_acls(call)
-    for acl in named:
-        if acl.resource == "topic" and matches_no_topic(acl.name, acl.prefixed):
-            raise HttpError(400, f"no topic matches {acl.name!r}", "write * alone, or a prefix without *")
-        if matches_no_host(acl.host):
-            raise HttpError(400, f"no client has the host {acl.host!r}", "write an IP address or a network")
+    with refuse_bad_values():
+        for acl in named:
+            check_typed_acl(acl)
 
     async def send_create_acls(cluster: Cluster) -> list[str]:
         return await access.create_acls(Admin(cluster), map(_with_guessed_principal, named))
@@ -167,6 +179,8 @@ async def set_quota(kafka: Kafka, call: Call) -> object:
     names = {"user": asked.user, "client_id": asked.client_id, "ip": asked.ip}
     with refuse_bad_values():
         values = {key: parse_quota(key, new) if isinstance(new, str) else new for key, new in asked.values.items()}
+        if any(new is not None for new in values.values()):
+            access.check_typed_quota(names)
     whose = " with ".join(f"{kind} {name!r}" for kind, name in names.items() if name is not None)
     text = f"changed the quotas {', '.join(map(repr, asked.values))} of {whose}"
     await kafka.run_audited_change(call, lambda cluster: Admin(cluster).set_quota(values, **names), "quota_set", text)

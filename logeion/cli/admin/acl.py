@@ -10,6 +10,7 @@ import click
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
+    as_cli_error,
     confirm_or_abort,
     connection_options,
     format_count,
@@ -21,6 +22,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err
+from logeion.spelling import show_name
 
 if TYPE_CHECKING:
     from logeion.client.acls import Acl
@@ -87,8 +89,8 @@ def _print_acls(acls: Sequence[Acl], output: str) -> None:
         print_json(msgspec.to_builtins(acls))
         return
     rows = [
-        (acl.principal, "deny" if acl.deny else "allow", acl.operation, acl.resource, acl.name,
-         "prefixed" if acl.prefixed else "literal", acl.host)
+        (show_name(acl.principal), "deny" if acl.deny else "allow", acl.operation, acl.resource, show_name(acl.name),
+         "prefixed" if acl.prefixed else "literal", show_name(acl.host))
         for acl in acls
     ]  # fmt: skip
     print_table(["principal", "permission", "operation", "resource", "name", "pattern", "host"], rows)
@@ -96,8 +98,6 @@ def _print_acls(acls: Sequence[Acl], output: str) -> None:
 
 def _operation_resource_pairs(operations: list[str], options: dict[str, Any]) -> list[tuple[str, str, str]]:
     """Each operation with each resource that has it. Raises a usage error for an ACL that could never apply."""
-    from logeion.client.acls import matches_no_topic
-
     resources = _resources_from_options(options)
     if not resources:
         raise click.UsageError("name a resource: --topic, --group, --transactional-id or --cluster")
@@ -105,27 +105,30 @@ def _operation_resource_pairs(operations: list[str], options: dict[str, Any]) ->
         (word, kind, name) for kind, name in resources for word in operations if word in ("all", *OPERATIONS[kind])
     ]
     unused = set(operations) - {word for word, _, _ in found}
-    for kind, name in resources:
+    for kind, _ in resources:
         if unused or not any(acl[1] == kind for acl in found):
             raise click.UsageError(f"the operations of --{kind} are all, {', '.join(OPERATIONS[kind])}")
-        if kind == "topic" and matches_no_topic(name, options["prefixed"]):
-            raise click.UsageError(f"no topic matches {name!r}: write * alone, or a prefix without * and --prefixed")
     return found
 
 
 def _create_and_print_acls(user: str, operations: list[str], options: dict[str, Any], *, deny: bool) -> None:
-    from logeion.client.acls import matches_no_host
+    from logeion.client.acls import Acl, check_typed_acl, guess_principal
+    from logeion.client.admin.access import create_acls
+    from logeion.errors import ConfigError
 
     wanted, host = _operation_resource_pairs(operations, options), "*" if options["host"] is None else options["host"]
-    if matches_no_host(host):
-        raise click.UsageError(f"--host {host!r}: write an IP address or a network, not a name")
+
+    principal = guess_principal(user)
+    try:
+        acls = [Acl(principal, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
+        for new in acls:
+            check_typed_acl(new)
+    except ConfigError as error:
+        raise as_cli_error(error) from None
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
 
     async def send_create_acls(admin: Admin) -> list[Acl]:
-        from logeion.client.acls import Acl, guess_principal
-        from logeion.client.admin.access import create_acls
-
-        principal = guess_principal(user)
-        acls = [Acl(principal, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
         for warning in await create_acls(admin, acls):
             print_err(f"warning: {warning}")
         return acls

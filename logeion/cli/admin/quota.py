@@ -19,6 +19,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
+from logeion.spelling import show_name
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -68,10 +69,12 @@ def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **opti
     actors, and the later attempts of a waiting Fetch. connection_creation_rate allows a burst of ten seconds, and
     closes further connections. Kafka's controller_mutation_rate is refused.
     """
+    from logeion.client.admin.access import check_typed_quota
     from logeion.units import parse_quota
 
     entity = _entity_from_options(**options)
     try:
+        check_typed_quota(entity)
         values = {key: parse_quota(key, text) for key, text in parse_setting_lists(quotas, "quota").items()}
     except ValueError as error:
         raise click.UsageError(str(error)) from None
@@ -91,7 +94,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
         print_json(msgspec.to_builtins(found))
         return
     rows = [
-        (quota.user, quota.client_id, quota.ip, key, f"{value:.15g}")
+        (*(name and show_name(name) for name in (quota.user, quota.client_id, quota.ip)), key, f"{value:.15g}")
         for quota in found
         for key, value in quota.values.items()
     ]

@@ -22,6 +22,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal
+from logeion.spelling import check_typed_name, show_name
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -92,6 +93,10 @@ def _read_and_set_password(
 @_password_options
 def create(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float) -> None:
     """Create user NAME. The password is asked for, or read from stdin."""
+    try:
+        check_typed_name("user", name)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
     _read_and_set_password(name, mechanism, iterations, bootstrap, timeout_s, new=True)
     print_out(f"created {name}")
 
@@ -113,7 +118,9 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     if output == "json":
         print_json([{"name": user.name, "mechanisms": user.mechanisms} for user in users])
     else:
-        print_table(["user", "mechanisms"], [(user.name, ",".join(sorted(user.mechanisms))) for user in users])
+        print_table(
+            ["user", "mechanisms"], [(show_name(user.name), ",".join(sorted(user.mechanisms))) for user in users]
+        )
 
 
 @user.command()

@@ -14,9 +14,9 @@ const LISTS = {
       ["User", "name", "name"],
       ["Mechanisms", (user) => Object.keys(user.mechanisms).sort().join(", "), "wide.muted"],
     ],
-    actions: ({ name }, may) => [
-      safe(may) && rowButton("Password", name, () => setPassword(name)),
-      rowButton("Delete", name, () => deleteUser(name)),
+    actions: ({ name, exact }, may) => [
+      safe(may) && rowButton("Password", name, () => setPassword(exact.name)),
+      rowButton("Delete", name, () => deleteUser(exact.name, name)),
     ],
   },
   acls: {
@@ -29,7 +29,8 @@ const LISTS = {
       ["Resource", resource, "name", "resource,name"],
       ["From", (acl) => (acl.host === "*" ? h("span.muted", "any host") : acl.host), "", "host"],
     ],
-    actions: (acl) => rowButton("Delete", `${acl.principal} ${operation(acl)} ${acl.name}`, () => deleteAcl(acl)),
+    actions: (acl) =>
+      rowButton("Delete", `${acl.principal} ${operation(acl)} ${acl.name}`, () => deleteAcl(acl.exact, acl)),
   },
   quotas: {
     title: "Quotas",
@@ -37,8 +38,8 @@ const LISTS = {
     add: () => button("Add quota", () => setQuota(), "primary"),
     columns: [["For", whose, "name"], ["Limits", limits, "name"]],
     actions: (quota) => [
-      rowButton("Change", whose(quota), () => setQuota(quota)),
-      rowButton("Delete", whose(quota), () => deleteQuota(quota)),
+      rowButton("Change", whose(quota), () => setQuota(quota.exact)),
+      rowButton("Delete", whose(quota), () => deleteQuota(quota.exact)),
     ],
   },
 };
@@ -52,6 +53,12 @@ function resource({ resource: type, name, prefixed }) {
   if (type === "cluster") return h("span.muted", "the cluster");
   if (name === "*" && !prefixed) return h("span.muted", `every ${kind}`);
   return [h("span.muted", prefixed ? `${kind}s beginning with ` : `${kind} `), name];
+}
+
+/** A row whose names are as the node `quoted` them, so that a pasted space shows. */
+function withQuotes(row, quoted = {}) {
+  const shown = (value) => (typeof value === "string" && Object.hasOwn(quoted, value) ? quoted[value] : value);
+  return Object.fromEntries(Object.entries(row).map(([field, value]) => [field, shown(value)]));
 }
 
 function limits({ values }) {
@@ -70,11 +77,12 @@ export function accessPage(visit) {
       h("a", { href: address("access", { list }), "aria-current": list === name && "page" }, LISTS[list].title);
     const top = h("div.title", h("div.tabs", visible.map(tab)), changes && add(may));
     if (list.off) return card("", [top, empty("This cluster checks no ACLs. The setting is:", "acls.enabled")]);
+    const rows = list.rows.map((exact) => ({ ...withQuotes(exact, list.quoted), exact }));
     const last = changes ? [[h("span.unseen", "Actions"), (row) => actions(row, may), "actions"]] : [];
     return card("", [
       top,
       list.total
-        ? h("div.stacked", listTable(visit, list, JSON.stringify, [...columns, ...last]))
+        ? h("div.stacked", listTable(visit, { ...list, rows }, JSON.stringify, [...columns, ...last]))
         : empty(visit.parameters.match ? "Nothing has this in its name." : none),
       changes && name === "users" && !safe(may) && h("div.pager", "Passwords can be set only over HTTPS."),
     ]);

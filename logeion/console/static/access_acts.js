@@ -1,6 +1,6 @@
 // The forms for users, ACLs and quotas.
 
-import { act } from "./acts.js";
+import { act, addWarnings } from "./acts.js";
 import { get, post } from "./api.js";
 import { h } from "./dom.js";
 import { bytes, plural } from "./format.js";
@@ -22,10 +22,6 @@ export const QUOTAS = {
 };
 const ENTITIES = { user: "user", client_id: "client id", ip: "address" };
 const DEFAULT = "<default>";
-
-function addWarnings(text, { warnings = [] }) {
-  return [text, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
-}
 
 /** Creates a user, or changes the password of the user `known`. */
 export function setPassword(known) {
@@ -54,16 +50,15 @@ export function setPassword(known) {
   });
 }
 
-export function deleteUser(name) {
+/** The person types the name as it is `shown`, because nobody can type an invisible character. */
+export function deleteUser(name, shown) {
   act({
-    title: `Delete the user ${name}`,
+    title: `Delete the user ${shown}`,
     intro: "The user can no longer log in, and its connections close. Its ACLs and quotas stay.",
-    confirm: name,
+    confirm: shown,
     verb: "Delete user",
     command: (logeion) => logeion("user delete", [name]),
-    async send({ confirm }) {
-      return addWarnings(`Deleted ${name}.`, await post("user/delete", { name, confirm }));
-    },
+    send: async () => addWarnings(`Deleted ${shown}.`, await post("user/delete", { name, confirm: name })),
   });
 }
 
@@ -87,7 +82,7 @@ export function addAcl() {
       { name: "verb", label: "Permission", options: { allow: "Allow", deny: "Deny" }, half: true },
       { name: "resource", options: resources, half: true },
       { name: "name", required: true, placeholder: "a name, or * for all", half: true, when: named },
-      { name: "prefixed", label: "All names that begin like this", type: "checkbox", when: named },
+      { name: "prefixed", label: "Prefixed: all names that begin like this", type: "checkbox", when: named },
       ...operations,
       { name: "host", label: "From address", placeholder: "any" },
     ],
@@ -106,12 +101,12 @@ export function addAcl() {
   });
 }
 
-export function deleteAcl(acl) {
+export function deleteAcl(acl, shown) {
   const only = { "--only": acl.deny ? "deny" : "allow", "--host": acl.host };
-  const names = `${acl.resource.replace("_", " ")} ${acl.name}${acl.prefixed ? "…" : ""}`;
+  const names = `${acl.resource.replace("_", " ")} ${shown.name}${acl.prefixed ? "…" : ""}`;
   act({
     title: "Delete an ACL",
-    intro: h("p", `It ${acl.deny ? "denies" : "allows"} `, h("b", acl.principal), ` ${acl.operation} on the ${names}.`),
+    intro: h("p", `It ${acl.deny ? "denies" : "allows"} `, h("b", shown.principal), ` ${acl.operation} on the ${names}.`),
     verb: "Delete ACL",
     command: (logeion) => logeion("acl delete", [acl.principal, acl.operation], { ...resourceOptions(acl), ...only }),
     async send() {

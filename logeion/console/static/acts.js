@@ -55,3 +55,8 @@ export function confirmOrder(path, order) {
     openDialog("Are you sure?", h("p", sentence(text)), button(`Yes, ${order.verb}`, () => attempt(send), "danger"));
   });
 }
+
+/** What an act announces, with the warnings of the node's answer. */
+export function addWarnings(text, { warnings = [] }) {
+  return [text, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
+}
