@@ -66,8 +66,9 @@ def parse_time_ms(text: str, now_ms: int, zone: tzinfo | None = None) -> int:
             return 0
         # The two differ where the clocks are changed.
         first, second = (_to_ms(when.replace(tzinfo=when.tzinfo or zone, fold=fold)) for fold in (0, 1))
-    except ValueError, OverflowError:
-        raise ValueError(_TIME_ADVICE) from None
+    except (ValueError, OverflowError) as error:
+        # Python names a number that is out of its range. Its other messages only repeat the text.
+        raise ValueError(f"{error}; {_TIME_ADVICE}" if "must be" in str(error) else _TIME_ADVICE) from None
     if clock and first != second:
         how = "occurs twice" if first < second else "does not exist"
         raise ValueError(f"this local time {how}, because the clocks change; add its offset from UTC, such as +01:00")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 from logeion.admin_api.access import Need
 from logeion.console.routes import Call, HttpError, Route, refuse_bad_values
 from logeion.console.time_slices import map_in_time_slices
 from logeion.findings.finding import Finding, Subject, finding_to_json
-from logeion.findings.mutes import BY_OPERATOR, LONGEST_S, MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mute, Muted, NewMute
+from logeion.findings.kinds import KINDS
+from logeion.findings.mutes import BY_OPERATOR, LONGEST_S, MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mute, Muted, Mutes, NewMute
 from logeion.progress.verdict import format_age
 from logeion.units import parse_duration
 from logeion.wire.acls import Operation
@@ -24,6 +26,8 @@ from .listing import FindingList
 from .source import RESOURCES, Viewer, read_mutes
 
 COMMIT_S, APPLIED_S = 8.0, 0.02
+# How long a new mute waits for the findings, which a silent node delays.
+CHECK_S = 2.0
 
 
 class FindingsQuery(Listing, frozen=True):
@@ -85,13 +89,20 @@ class FindingsApi:
         muted = list(filter(is_wanted, listed.muted))
         rows = await map_in_time_slices(make_row, muted if query.muted else filter(is_wanted, listed.findings))
         settling = self._monitor.offsets.memory.is_settling(now_ms)
-        about = {"complete": listed.complete, "settling": settling, "at_ms": now_ms}
+        # A warning of a kind with a state fails ``cluster health``, as an error does.
+        errors = sum(finding.level == "error" or bool(KINDS[finding.kind].state) for finding in muted)
+        about = {"muted_errors": errors, "complete": listed.complete, "settling": settling, "at_ms": now_ms}
         return {**query.paginate(rows), "muted": len(muted), "mutes": len(self._list_visible_mutes(viewer)), **about}
 
     async def describe_reader(self, call: Call, name: str, verdicts: list[Finding]) -> dict[str, object]:
         """The ``DescribeReader``."""
-        listed = await self._findings.describe_reader(self._identify_viewer(call), name, verdicts)
-        return {"attention": [*map(finding_to_json, listed.findings)], "muted": [*map(finding_to_json, listed.muted)]}
+        viewer = self._identify_viewer(call)
+        listed = await self._findings.describe_reader(viewer, name, verdicts)
+        return {
+            "attention": [*map(finding_to_json, listed.findings)],
+            "muted": [*map(finding_to_json, listed.muted)],
+            "may_mute": self._may_mute(viewer, "group", name),  # a queue has a group's permissions
+        }
 
     def _list_visible_mutes(self, viewer: Viewer) -> list[Mute]:
         return [mute for mute in read_mutes(self._monitor).active if self._may_describe(viewer, mute)]
@@ -171,7 +182,18 @@ class FindingsApi:
                 await self._check_room_for_team(viewer, mute)
                 await self._store_change(m.ConfigChange(key=mute.key, operation="set", value=end))
         self._record_act(call, "muted", mute, f" for {format_age(for_ms) if for_ms else 'good'}")
-        return mute._asdict()
+        return {**mute._asdict(), **await self._warn_of_idle_mute(viewer, mute)}
+
+    async def _warn_of_idle_mute(self, viewer: Viewer, mute: Mute) -> dict[str, list[str]]:
+        """A mute may come before its findings, so a mistyped name is no error."""
+        if not mute.name:
+            return {}
+        with contextlib.suppress(TimeoutError):
+            listed = await asyncio.wait_for(asyncio.shield(self._findings.list_findings(viewer)), CHECK_S)
+            covers = Mutes({mute.key: "0"}, 0).covers
+            if listed.complete and not any(covers(row.subject, row.name) for row in listed.muted):
+                return {"warnings": [f"no {mute.subject} {mute.name!r} has a finding now; check the name"]}
+        return {}
 
     async def _remove_mute(self, call: Call) -> object:
         mute = self._check_mute(call, call.parse_body(Muted))

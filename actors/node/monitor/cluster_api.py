@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from logeion.admin_api.access import Need
 from logeion.admin_api.view import ClusterRow, PartitionRow
+from logeion.console.own_topics import describe_loss
 from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_time_slice
 
@@ -181,6 +182,7 @@ class ClusterApi:
         summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs, sizes)
         summary["tiered"] = sizes and topic.topic_id in image.tiers
         summary["remote_size"] = sum(remote.values()) if len(remote) == len(rows) else None
+        summary["deletion_warning"] = describe_loss(topic.name)
         may = self._users.allowed_topic_actions(call, topic.name)
         configs = image.effective_topic_configs(topic.name) if "see_settings" in may else None
         return {**summary, **query.paginate(rows), "configs": configs, "may": may, "at_ms": at_ms}

@@ -20,7 +20,7 @@ from logeion.console.time_slices import Recent, map_in_time_slices, wait_for_tim
 from logeion.progress.facts import Member
 from logeion.progress.findings import find_group_problems
 from logeion.progress.verdict import GroupVerdicts, History, Totals, Verdict, sum_progress
-from logeion.wire.receipts import is_receipt_group
+from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
 
 from ... import messages as m
 from ...lanes.lane import LaneError
@@ -133,6 +133,9 @@ class GroupsApi:
             entry.row = entry.row or _group_row(image, offsets, entry.group, rights)
             return entry.row
 
+        # A redrive's group only marks the letters that were sent back.
+        if not query.match.startswith(REDRIVE_PREFIX.rstrip("-")):
+            rows = [row for row in rows if not row.name.startswith(REDRIVE_PREFIX)]
         if query.topic:
             rows = [row for row in rows if query.topic in row.topics]
         if query.matches_state(*WORDS):
@@ -301,7 +304,7 @@ def _partition_row(verdict: Verdict) -> dict[str, object]:
 
 
 def _make_member(member: m.DescribedMember) -> Member:
-    return Member(member.member_id, member.client_id, member.client_host.lstrip("/"))
+    return Member(member.member_id, member.client_id, member.client_host.lstrip("/"), member.instance_id)
 
 
 def _make_assignee(group: m.GroupDescribed, member: m.DescribedMember) -> m.Assignee:

@@ -50,6 +50,8 @@ def format_rebalance(caused: m.RebalanceCaused, *, is_new: bool = False) -> str:
     """
     group = caused.group if caused.group.isprintable() else repr(caused.group)
     client = f"client {caused.client_id!r} at {caused.host}" if caused.host or not caused.detail else "a member"
+    if caused.instance_id:
+        client = f"instance {caused.instance_id!r} of {client}"
     if caused.detail:
         return f"group {group} refuses {client}: {caused.detail}"
     text = _LEFT_SILENTLY if caused.cause == "left" and not (caused.reason or is_new) else _TEXTS[caused.cause]

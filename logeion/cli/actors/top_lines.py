@@ -20,7 +20,6 @@ from logeion.console.labels import Reader, label_reader
 from logeion.findings.finding import findings_from_json
 from logeion.progress.verdict import format_age
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
-from logeion.wire.receipts import REDRIVE_PREFIX
 
 Answer = dict[str, Any]
 
@@ -86,9 +85,6 @@ class Top:
     ) -> Picture:
         """The next picture."""
         self._before, self._series = self._series, {}
-        # A redrive's group only marks the letters that were sent back.
-        readers = [row for row in groups["rows"] if not row["name"].startswith(REDRIVE_PREFIX)]
-        groups = groups | {"rows": readers, "total": groups["total"] - len(groups["rows"]) + len(readers)}
         trees = {node.node: node for node in tree.nodes}
         nodes = [
             self._node_row(row, overview["at_ms"], trees[row["node"]])
@@ -229,6 +225,8 @@ def _format_headline(overview: Answer, groups: int, listed: Answer) -> Text:
         health = ("unhealthy", "bold red")
     elif listed["total"]:
         health = ("needs attention", "bold red" if listed["rows"][0]["level"] == "error" else "bold yellow")
+    elif errors := listed.get("muted_errors"):
+        health = (format_count(errors, "muted error"), "bold yellow")
     else:
         is_known = listed.get("complete", True) and not listed.get("settling")
         health = ("healthy", "bold green") if is_known else ("nodes healthy", "bold")

@@ -93,7 +93,7 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
         if found.losses:
             print_err(f"try: `{format_cli_command('cluster losses --acknowledge')}` once you have dealt with the loss")
         if found.hanging:
-            command = format_cli_command(f"transaction abort --hanging --older-than {older_than_s:g}")
+            command = format_cli_command(f"transaction abort --hanging --older-than {older_than_s:.15g}")
             print_err(f"try: `{command}` lets the blocked readers go on")
     for text in (*found.warnings, *found.slow_disks, *found.set_aside) if output != "json" else ():
         print_out(f"warning: {text}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any, get_args
 
 import click
@@ -14,7 +15,7 @@ from logeion.cli.kit.common import (
     print_target_cluster,
 )
 from logeion.cli.kit.steering import AnyNode
-from logeion.cli.kit.terminal import escape_to_single_line, print_out
+from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out
 from logeion.cli.kit.units import Duration, format_duration
 from logeion.findings.finding import Subject
 from logeion.findings.mutes import LONGEST_S, Muted, NewMute
@@ -39,10 +40,12 @@ def mute() -> None:
 def add(subject: Subject, name: str, for_s: float | None, bootstrap: str, timeout_s: float) -> None:
     """Mute NAME, in which * stands for any text. The cluster has no name."""
     print_target_cluster()
-    _find_upgraded_node(bootstrap, timeout_s).post(
+    answer = _find_upgraded_node(bootstrap, timeout_s).post(
         "/api/mute/add", NewMute(subject, name, int(for_s * 1000) if for_s else None)
     )
     print_out(f"muted {_format_subject(subject, name)} for {format_duration(for_s) if for_s else 'good'}")
+    for warning in json.loads(answer).get("warnings", ()):
+        print_err(f"warning: {warning}")
 
 
 @mute.command()

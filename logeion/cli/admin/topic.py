@@ -412,10 +412,13 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     A NAME with * ? or [] is a pattern; quote it. A pattern matches no internal topic, and needs --yes in a script.
     """
     from logeion.cli.kit.names import expand_topic_patterns, has_wildcard
+    from logeion.console.own_topics import describe_loss
 
     by_pattern = any(map(has_wildcard, names))
     if by_pattern:
         names = run_with_cluster_client(bootstrap, timeout_s, lambda cluster: expand_topic_patterns(cluster, names))
+    for loss in filter(None, map(describe_loss, names)):
+        print_err(f"warning: {loss}")
     confirm_or_abort(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
 
     async def delete_topic(cluster: Cluster, name: str) -> None:

@@ -41,8 +41,15 @@ export function plural(number, noun) {
 
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
+// A message may also begin with the name of a topic, a user or a setting, and a name keeps its case.
+const OPENER = new RegExp(`^(${[
+  "an?|the|this|these|that|there|it|its|no|not|nothing|nobody|some|all|each|only|you|your|with|without|for|in|if",
+  "choose|give|write|send|name|log|bad|unknown|too|retention(?=:)",
+  "topic|partition|group|queue|user|node|client|program|mirror|subject|schema|offset|record",
+].join("|")})[ :]`);
+
 export function sentence(text) {
-  return `${capital(text)}${/[.?]$/.test(text) ? "" : "."}`;
+  return `${OPENER.test(text) ? capital(text) : text}${/[.?]$/.test(text) ? "" : "."}`;
 }
 
 // A string, an empty object or list, a punctuation mark, or any other value.

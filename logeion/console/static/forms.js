@@ -150,7 +150,7 @@ function control(field, index) {
     return labelled(input, (text) => (text ? Number(text) : undefined));
   }
   if (type === "time") {
-    const { input, meaning, read } = timeInput(attributes, value);
+    const { input, meaning, read } = timeInput(attributes);
     return wrapped(read, h("label", { for: id }, h("span", label)), input, meaning);
   }
   return labelled(h("input", { type, value, ...attributes }), String);

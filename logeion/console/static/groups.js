@@ -6,7 +6,7 @@ import { h, show } from "./dom.js";
 import { eventList } from "./events.js";
 import { plural, short } from "./format.js";
 import {
-  card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen, notice,
+  button, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen, notice,
   offered, onDemand, readerFindings, recordsLink, tiles, wholeTable,
 } from "./parts.js";
 import { badges, lagOf, outlook, rateOf, ratesChart, TIMES } from "./readers.js";
@@ -16,6 +16,7 @@ const REBALANCES_SHOWN = 6;
 const LAG = ["Lag", (row) => h("b", lagOf(row)), "number", "lag"];
 
 const { resetGroup } = onDemand("./group_acts.js");
+const { mute } = onDemand("./mute_acts.js");
 
 const lags = (group, at) => series(`lag ${group.name}`).add(at, group.lag);
 const commits = (group, at) => rateOf("group", group, "committed", at, group.committed);
@@ -62,7 +63,8 @@ export function groupPage(visit) {
     ]);
     const letters = link("Dead letters", "letters", { name, of: "group" }, "button");
     const reset = offered(group.may, ["reset", "Reset offsets", () => resetGroup(group)]);
-    show(tools, group.may.includes("see_letters") && letters, reset);
+    const muting = group.may_mute && button("Mute", () => mute({ subject: "group", name }));
+    show(tools, group.may.includes("see_letters") && letters, muting, reset);
     const protocol = h("span.muted", `${group.state}, protocol ${group.type}`);
     const none = group.member_count === null ? "You may not see the members." : "No consumer is in this group now.";
     return [
@@ -80,11 +82,21 @@ export function groupPage(visit) {
   return { title: name, tools, draw };
 }
 
+/** Members may share their client id and host, so the instance or the member's id comes first. */
+function who({ id, instance, client_id, host }) {
+  return [h("div", instance ?? id), h("small", `${client_id} at ${host}`)];
+}
+
 function partitionTable(visit, group) {
+  // A phone has no room for the member's column.
+  const partition = ({ member, ...row }) => [
+    recordsLink(row, row.position ?? row.committed ?? 0),
+    member && h("div.phone", h("small", member.instance ?? member.id)),
+  ];
   return listTable(visit, group, named, [
-    ["Partition", (row) => recordsLink(row, row.position ?? row.committed ?? 0), "name", "topic,partition"],
+    ["Partition", partition, "name", "topic,partition"],
     ["Progress", badges, "name", "rank"],
-    ["Member", ({ member }) => (member ? `${member.client_id} at ${member.host}` : "–"), "name.wide", "member.client_id"],
+    ["Member", ({ member }) => (member ? who(member) : "–"), "name.wide", "member.id"],
     detail("Committed", "committed"),
     detail("End offset", "end"),
     ...TIMES,
@@ -94,8 +106,7 @@ function partitionTable(visit, group) {
 
 function memberTable(visit, { members }) {
   return wholeTable(visit, "members", members, "id", [
-    ["Client", "client_id", "name"],
-    ["Host", "host"],
+    ["Member", who, "name", "id"],
     ["Member id", "id", "name.wide.muted"],
     figure("Partitions", "partitions"),
   ]);

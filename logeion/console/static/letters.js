@@ -75,6 +75,11 @@ function redrive({ page, noun, Noun }, name, source) {
       logeion(`${page} redrive`, [name], {
         "--from": source ?? false, "-n": limit, "--to": to || false, "--force": force,
       }),
-    send: async (values, shown) => `Sent ${plural(total((await ask(values, { limit: total(shown) })).rows), noun)}.`,
+    async send(values, shown) {
+      const { done, rows, empty: gone } = await ask(values, { limit: total(shown) });
+      if (!done) throw new Error("nothing is left to send: these letters were redriven or deleted since the preview");
+      const skipped = gone ? ` Skipped ${plural(gone, "letter")} whose ${noun} is gone.` : "";
+      return `Sent ${plural(total(rows), noun)}.${skipped}`;
+    },
   });
 }

@@ -1,6 +1,6 @@
 // The forms that begin and end a mute.
 
-import { act } from "./acts.js";
+import { act, addWarnings } from "./acts.js";
 import { post } from "./api.js";
 
 const titled = (subject, name) => (subject === "cluster" ? "the cluster" : `${subject} ${name}`);
@@ -17,8 +17,8 @@ export function mute({ subject, name }) {
     command: (logeion, { name, duration }) =>
       logeion("mute add", words(subject, name), { "--for": duration.trim() || null }),
     async send({ name, duration }) {
-      await post("mute/add", { subject, name, duration: duration.trim() || null });
-      return `Muted ${titled(subject, name)}.`;
+      const answer = await post("mute/add", { subject, name, duration: duration.trim() || null });
+      return addWarnings(`Muted ${titled(subject, name)}.`, answer);
     },
   });
 }

@@ -45,12 +45,16 @@ export async function loadOverview() {
   return { ...cluster, attention };
 }
 
-/** The header's badges. "Healthy" says that all findings are known, and that there is none. */
-export function healthBadge({ state, attention: { rows, total, complete, settling } }) {
+/** The header's badges. "Healthy" says that all findings are known, and that there is none but muted warnings. */
+export function healthBadge({ state, attention: { rows, total, muted_errors, complete, settling } }) {
   const tone = rows.some(({ level }) => level === "error") ? "bad" : "warn";
-  const findings = total > 0 && link(plural(total, "finding"), "", {}, `badge.${tone}`);
-  if (state) return [badge(state, state === "Degraded" ? "warn" : "bad"), findings];
-  return findings || (complete && !settling ? badge("Healthy", "good") : badge("Readers unknown"));
+  const badges = [
+    state && badge(state, state === "Degraded" ? "warn" : "bad"),
+    total > 0 && link(plural(total, "finding"), "", {}, `badge.${tone}`),
+    muted_errors > 0 && link(plural(muted_errors, "muted error"), "", { findings: "muted" }, "badge.warn"),
+  ].filter(Boolean);
+  if (badges.length) return badges;
+  return complete && !settling ? badge("Healthy", "good") : badge("Readers unknown");
 }
 
 const counted = (counter) => (seesTraffic ? withPast(series(counter), "cluster", "", counter) : series(counter));

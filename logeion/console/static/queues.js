@@ -5,13 +5,15 @@ import { chart, series, topChart, trend, withPast } from "./charts.js";
 import { h, show } from "./dom.js";
 import { count } from "./format.js";
 import {
-  badge, bold, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen,
-  notice, readerFindings, recordsLink, tiles,
+  badge, bold, button, card, detail, empty, figure, hiddenFigures, link, linkTo, listing, listTable, named, noneSeen,
+  notice, onDemand, readerFindings, recordsLink, tiles,
 } from "./parts.js";
 import { badges, outlook, ratesChart, TIMES } from "./readers.js";
 
 // A dead letter is written within moments, unless its topic is missing or refuses it.
 const HELD_MS = 5_000;
+
+const { mute } = onDemand("./mute_acts.js");
 
 const noted = (queue, field, at) => series(`${field} ${queue.name}`).add(at, queue[field]);
 const holdsLetters = (queue, at) => noted(queue, "archiving", at).heldFor((value) => value > 0) >= HELD_MS;
@@ -57,7 +59,8 @@ export function queuePage(visit) {
   async function draw() {
     const queue = await get("queue", { name, ...listing(visit) });
     const letters = link("Dead letters", "letters", { name }, "button");
-    show(tools, queue.may.includes("see_letters") && letters);
+    const muting = queue.may_mute && button("Mute", () => mute({ subject: "queue", name }));
+    show(tools, queue.may.includes("see_letters") && letters, muting);
     const lines = ["waiting", "locked", "delayed"]
       .map((field) => [field, withPast(noted(queue, field, queue.at_ms), "queue", name, field)]);
     const counters = { arrived: queue.arrived, finished: queue.finished, dead: queue.dead };

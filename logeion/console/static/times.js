@@ -6,6 +6,10 @@ import { localTime, sentence } from "./format.js";
 
 const ASK_AFTER_MS = 200;
 const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+export const TIME_EXAMPLES = "1h, yesterday, 2026-11-01 12:30";
+
+/** The milliseconds since 1970 that this text means in the browser's zone. */
+export const resolveTime = async (text) => (await get("time", { text, zone })).time_ms;
 
 /** A time for a command. It names its zone, because the command may run in another one. */
 export function isoTime(ms) {
@@ -14,15 +18,14 @@ export function isoTime(ms) {
 }
 
 /**
- * An `input` that starts at the time `ms`, if one is given, and an element that shows its `meaning`.
+ * An `input`, and an element that shows its `meaning`.
  * `read()` returns the milliseconds that are shown there. Until the node has answered, the input is invalid.
  * The answer sends an event "input" from `meaning`.
  */
-export function timeInput(attributes, ms) {
-  const value = ms === undefined ? "" : isoTime(ms);
-  const input = h("input", { ...attributes, type: "text", value, placeholder: "1h, yesterday, 2026-11-01 12:30", oninput });
-  const meaning = h("small.meaning", { "aria-live": "polite" });
-  let timer;
+export function timeInput(attributes) {
+  const input = h("input", { ...attributes, placeholder: TIME_EXAMPLES, oninput });
+  const meaning = h("small.meant", { "aria-live": "polite" });
+  let ms, timer;
 
   function settle(found, problem = "") {
     ms = found;
@@ -37,13 +40,13 @@ export function timeInput(attributes, ms) {
     if (!text.trim()) return settle(undefined, text && "Write a time.");
     settle(undefined, "Asking the node…");
     timer = setTimeout(async () => {
-      const [answer] = await Promise.allSettled([get("time", { text, zone })]);
+      const [answer] = await Promise.allSettled([resolveTime(text)]);
       if (text !== input.value) return;
-      settle(answer.value?.time_ms, answer.reason && sentence(answer.reason.message));
+      settle(answer.value, answer.reason && sentence(answer.reason.message));
       meaning.dispatchEvent(new Event("input", { bubbles: true }));
     }, ASK_AFTER_MS);
   }
 
-  settle(ms);
+  settle();
   return { input, meaning, read: () => ms };
 }

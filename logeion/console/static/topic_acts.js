@@ -140,10 +140,13 @@ export function trimTopic(topic) {
   });
 }
 
-export function deleteTopic({ name, partitions }) {
+export function deleteTopic({ name, partitions, deletion_warning }) {
   act({
     title: `Delete ${name}`,
-    intro: `This deletes the topic with its ${plural(partitions, "partition")} and all records, for good.`,
+    intro: [
+      h("p", `This deletes the topic with its ${plural(partitions, "partition")} and all records, for good.`),
+      deletion_warning !== "" && notice("bad", sentence(deletion_warning)),
+    ],
     confirm: name,
     verb: "Delete topic",
     command: (logeion) => logeion("topic delete", [name]),
