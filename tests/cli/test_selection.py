@@ -327,7 +327,7 @@ def test_filters_look_into_values_with_a_schema(client, run, tmp_path):
 @pytest.mark.parametrize(
     ("typed", "said"),
     [
-        ("--since yesterday", "1h for an hour ago"),
+        ("--since 1M", "an age such as 90m"),
         ("--until 2026-13-01", "month must be in 1..12"),
         ("--since 1h --until 2h", "--since 1h is not before --until 2h"),
         ("--from 5 --to 5", "--from 5 is not before --to 5"),

@@ -23,7 +23,7 @@ MARKUP = """"><img src=x onerror=alert(1)><script>alert(1)</script>&amp;?#%"""
 def watched(browser: Browser, url: str, **options: Any) -> Iterator[Page]:
     """A new page. A script error, an alert or a violation of the security policy fails the test."""
     faults: list[object] = []
-    page = browser.new_page(base_url=url, timezone_id="UTC", **options)
+    page = browser.new_page(base_url=url, **{"timezone_id": "UTC", **options})
     page.on("pageerror", lambda error: faults.append(error))
     page.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
     page.on("console", lambda line: line.text.startswith(EXPECTED) or faults.append(line.text))

@@ -265,7 +265,7 @@ ACTS = {
     "acl": Act(
         nothing, ACLS, "Add ACL",
         {"User": "NAME", "Permission": "Deny", "Resource": "Group", "Name": HOSTILE, "read": True,
-         "describe-configs": True, "All names that begin like this": True, "From address": "127.0.0.2"},
+         "describe-configs": True, "Prefixed: all names that begin like this": True, "From address": "127.0.0.2"},
         Shop.acls, [(word, "group", HOSTILE, True, True, "127.0.0.2") for word in ("describe_configs", "read")],
     ),
     "no-acl": Act(
@@ -437,7 +437,7 @@ def test_a_preview_follows_the_fields_and_changes_nothing(shop: Shop, editor: Pa
     visit(editor, "group?name=shop-orders")
     click(editor, "Reset offsets")
     expect(cells).to_have_text(["shop-orders-0", "3", "0", "3 back"])
-    fill(editor, {"Move to": "A time", "Local time": "2100-01-01T00:00", "Topics": "shop-orders:1"})
+    fill(editor, {"Move to": "A time", "Time": "2100-01-01T00:00", "Topics": "shop-orders:1"})
     expect(cells).to_have_text(["shop-orders-1", "–", "0", "–"])
     assert "-t shop-orders:1 --to-time 2100-01-01T00:00:00Z" in shown_command(editor)
     fill(editor, {"Topics": "salaries"})

@@ -112,7 +112,7 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
         def settled() -> bool:
             lists = ("groups", "queues", "subjects", "attention?subject=group")
             counts = [http.get(f"/api/{what}").json()["total"] for what in lists]
-            return counts == [3, 2, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
+            return counts == [2, 2, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
 
         until(settled, WITHIN_S, "all figures")
         yield users
@@ -246,7 +246,7 @@ READS = {
         lambda port, node: {row.name for row in port.admin.broker_configs(int(node))},
         ("1", "2"),
     ),
-    "/api/groups": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.group_offsets, (*GROUPS, REDRIVEN))),
+    "/api/groups": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.group_offsets, GROUPS)),
     "/api/group": Read(
         "name={}",
         lambda answer: column(answer, "topic"),
@@ -526,6 +526,8 @@ PUBLIC = {
 }
 # tests/findings/test_mutes.py has the permissions of these.
 MUTES = {"GET /api/mutes", "POST /api/mute/add", "POST /api/mute/remove"}
+# It tells only what a text means, to whoever may read.
+TIME = {"GET /api/time"}
 # The Kafka port has nothing like these.
 FOR_TOKENS = {
     *(f"GET /api/{name}" for name in ("actors", "cluster", "tree", "actor", "actor/log", "actor/trace", "chaos")),
@@ -544,7 +546,7 @@ def visitors(users: Users) -> Iterator[list[tuple[httpx.Client, Port]]]:
 
 
 def test_every_route_has_a_row(users: Users) -> None:
-    rows = PUBLIC | MUTES | FOR_TOKENS | {f"GET {path}" for path in READS} | {f"POST {path}" for path in ACTS}
+    rows = PUBLIC | MUTES | TIME | FOR_TOKENS | {f"GET {path}" for path in READS} | {f"POST {path}" for path in ACTS}
     assert all_routes(users.http()) == rows
 
 

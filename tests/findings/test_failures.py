@@ -13,15 +13,12 @@ from logeion.actors.node.findings.failures import FailureFindings
 from logeion.actors.node.findings.source import Viewer
 from logeion.actors.rules.queue_settings import QueueSettings
 from logeion.admin_api.shapes import ShownRecord
-from logeion.admin_api.steering import Tree
-from logeion.cli.actors.top_lines import Top
 from logeion.console.labels import format_labels
 from logeion.console.search import format_bytes_preview
 from logeion.wire.copies import MARK
 from tests.console.users import WITHIN_S, with_users
 from tests.findings.samples import build_image, build_letter
 from tests.harness.polling import until
-from tests.steering.test_top import OVERVIEW
 
 # Its first three waits add up to 21 s.
 SLOW = {"share.delivery.count.limit": "5", "share.retry.delay.ms": "3000"}
@@ -103,11 +100,3 @@ def test_each_node_finds_letters_and_failing_jobs_until_they_are_gone_and_only_t
         users.admin.delete_topic("mails")
         users.admin.redrive("billing")
         until(lambda: not {"dead_letters", "jobs_fail"} & read_details(http).keys(), WITHIN_S)
-
-
-def test_top_leaves_out_the_group_of_a_redrive():
-    rows = [{"name": name, "members": 0, "lag": 0} for name in ("mailer", "logeion-redrive-mailer")]
-    topics, tree = {"rows": [], "total": 0, "at_ms": 0}, Tree(chaos=False, nodes=[], faults=[])
-    lines = Top().build_screen(OVERVIEW, topics, {"rows": rows, "total": 2, "at_ms": 0}, tree)(200, 50)
-    screen = "\n".join(line.plain for line in lines)
-    assert "\nmailer " in screen and "1 group," in screen and "redrive" not in screen

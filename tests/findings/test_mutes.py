@@ -177,7 +177,7 @@ def test_a_finding_is_muted_in_the_console_and_stays_one_click_away(users, admin
         open_token_link(page, token(users.nodes))
         finding = page.locator(".finding", has_text="ours-<img")
         finding.get_by_role("button", name="Mute").click()
-        fill(page, {"How long": "For good"})
+        fill(page, {"How long": ""})
         submit(page)
         expect(finding).to_have_count(0)
         assert [(row["name"], row["until_ms"]) for row in admin.get("/api/mutes").json()["rows"]] == [(HOSTILE, None)]
