@@ -100,7 +100,7 @@ def check_typed_acl(acl: Acl) -> None:
     if user != WILDCARD and user.endswith(WILDCARD):
         raise ValueError(f"no {kind.lower()} matches {user!r}: write a whole name, or * alone")
     if WILDCARD in (acl.name[0], acl.name[-1]) and (acl.name != WILDCARD or acl.prefixed):
-        raise ValueError(f"no {noun} matches {acl.name!r}: write * alone, or leave it out and make the ACL prefixed")
+        raise ValueError(f"no {noun} matches {acl.name!r}: write * alone, or a prefix without * and --prefixed")
     if acl.resource == "topic" and not re.fullmatch(r"[A-Za-z0-9._-]+|\*", acl.name):
         raise ValueError(f"no topic matches {acl.name!r}: a topic's name has only letters, digits, '.', '_' and '-'")
     if acl.host != WILDCARD:

@@ -265,7 +265,7 @@ ACTS = {
     "acl": Act(
         nothing, ACLS, "Add ACL",
         {"User": "NAME", "Permission": "Deny", "Resource": "Group", "Name": HOSTILE, "read": True,
-         "describe-configs": True, "Prefixed: all names that begin like this": True, "From address": "127.0.0.2"},
+         "describe-configs": True, "All names that begin like this (--prefixed)": True, "From address": "127.0.0.2"},
         Shop.acls, [(word, "group", HOSTILE, True, True, "127.0.0.2") for word in ("describe_configs", "read")],
     ),
     "no-acl": Act(

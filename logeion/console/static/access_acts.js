@@ -82,7 +82,7 @@ export function addAcl() {
       { name: "verb", label: "Permission", options: { allow: "Allow", deny: "Deny" }, half: true },
       { name: "resource", options: resources, half: true },
       { name: "name", required: true, placeholder: "a name, or * for all", half: true, when: named },
-      { name: "prefixed", label: "Prefixed: all names that begin like this", type: "checkbox", when: named },
+      { name: "prefixed", label: "All names that begin like this (--prefixed)", type: "checkbox", when: named },
       ...operations,
       { name: "host", label: "From address", placeholder: "any" },
     ],
