@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stderr_is_terminal
+from logeion.cli.kit.units import Duration
 from logeion.cli.lifecycle.commands import OF_CLUSTER
 
 if TYPE_CHECKING:
@@ -53,7 +55,7 @@ def cluster() -> None:
 @click.option(
     "--wait",
     "wait_s",
-    type=click.FloatRange(min=0),
+    type=Duration(0, math.inf),
     metavar="SECONDS",
     help="Wait until the cluster is healthy, at most this long.",
 )
@@ -91,7 +93,7 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
         if found.losses:
             print_err(f"try: `{format_cli_command('cluster losses --acknowledge')}` once you have dealt with the loss")
         if found.hanging:
-            command = format_cli_command(f"transaction abort --hanging --older-than {older_than_s:g}")
+            command = format_cli_command(f"transaction abort --hanging --older-than {older_than_s:.15g}")
             print_err(f"try: `{command}` lets the blocked readers go on")
     for text in (*found.warnings, *found.slow_disks, *found.set_aside) if output != "json" else ():
         print_out(f"warning: {text}")

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from logeion.cli.admin.targets import parse_time_option
 from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
@@ -23,6 +22,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.cli.kit.units import TIME_HELP, parse_time_option
 
 if TYPE_CHECKING:
     from logeion.client.admin.places import Placed
@@ -38,7 +38,7 @@ NAMED_MAX = 20
 @click.command()
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC[:PARTITION]…")
 @click.option("--before-offset", type=click.IntRange(min=0), metavar="N", help="The records below this offset.")
-@click.option("--before-time", metavar="TIME", help="Up to the first record from this time on, in ISO form or ms.")
+@click.option("--before-time", metavar="TIME", help=f"Up to the first record from this time on, {TIME_HELP}.")
 @click.option("--all", "everything", is_flag=True, help="All records. The topic and its offsets stay.")
 @click.option("--dry-run", is_flag=True, help="Only show where each partition would start.")
 @yes_option
@@ -63,8 +63,8 @@ def trim(
 
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
-    now_ms = time.time() * 1000
-    when = parse_time_option(before_time, "--before-time", warn_below=now_ms)
+    now_ms = time.time_ns() // 1_000_000
+    when = None if before_time is None else parse_time_option("--before-time", before_time, now_ms, warn_below=now_ms)
     if when is not None and when > now_ms:
         raise click.UsageError(f"--before-time {before_time} is in the future; --all deletes all records")
     plan = run_with_cluster_client(
@@ -112,10 +112,16 @@ async def _plan_trim(
 ) -> dict[TopicPartition, Placed]:
     from logeion.cli.kit.names import resolve_partitions
     from logeion.client.admin.places import Place, resolve_target_offsets
+    from logeion.client.admin.trims import check_trimmable
+    from logeion.errors import InvalidTopicError, PolicyViolationError
 
-    plan = await resolve_target_offsets(
-        cluster, await resolve_partitions(cluster, topics), Place(offset=offset, time_ms=time_ms)
-    )
+    partitions = await resolve_partitions(cluster, topics)
+    for topic in dict.fromkeys(where.topic for where in partitions):
+        try:
+            await check_trimmable(cluster, topic)
+        except (InvalidTopicError, PolicyViolationError) as cause:
+            raise _explain_refusal(cause, topic) from cause
+    plan = await resolve_target_offsets(cluster, partitions, Place(offset=offset, time_ms=time_ms))
     for where, placed in plan.items():
         # A digit too many must not empty a partition.
         if offset is not None and offset > placed.end:
@@ -128,18 +134,24 @@ async def _plan_trim(
 
 async def _delete_records(cluster: Cluster, cuts: dict[TopicPartition, int]) -> None:
     """Cuts at the offsets that were shown, so the records that have come since then stay."""
-    from logeion.client.admin.admin import Admin
-    from logeion.errors import LogeionError, PolicyViolationError
+    from logeion.client.admin.trims import delete_oldest_records
+    from logeion.errors import LogeionError
 
     for done, (where, offset) in enumerate(cuts.items()):
         try:
-            await Admin(cluster).delete_records(where.topic, where.partition, offset)
+            await delete_oldest_records(cluster, where, offset)
         except LogeionError as cause:
-            error = as_cli_error(cause)
-            if isinstance(cause, PolicyViolationError):
-                error.hint = (
-                    f"`{format_cli_command(f'topic config {where.topic}')}` shows cleanup.policy, "
-                    "which must have delete"
-                )
+            error = _explain_refusal(cause, where.topic)
             message = f"{error.message}; trimmed before that: {format_count(done, 'partition')}"
             raise CliError(message, error.hint, error.exit_code) from cause
+
+
+def _explain_refusal(cause: Exception, topic: str) -> CliError:
+    from logeion.errors import InvalidTopicError, PolicyViolationError
+
+    error = as_cli_error(cause)
+    if isinstance(cause, PolicyViolationError):
+        error.hint = f"`{format_cli_command('topic config', topic)}` shows cleanup.policy, which must have delete"
+    elif isinstance(cause, InvalidTopicError):
+        error.hint = ""
+    return error
