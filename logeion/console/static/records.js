@@ -6,6 +6,7 @@ import { bytes, count, moment, plural, sentence } from "./format.js";
 import { badge, button, card, choice, empty, notice, offered, table } from "./parts.js";
 import { openRecord, transactionBadge } from "./record.js";
 import { download, publish } from "./record_acts.js";
+import { resolveTime, TIME_EXAMPLES } from "./times.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
 const TRANSACTIONS = { true: "Committed", false: "All" };
@@ -23,9 +24,16 @@ export function recordsPage(visit) {
   // The search of the shown page, and the cursors of the pages up to it.
   let last;
   let cursors = [""];
+  // An age such as 1h means one moment for all pages of a search, and for its download.
+  let selected;
 
   async function draw() {
-    const selection = selectionOf(visit.parameters);
+    const asked = (selected ??= selectionOf(visit.parameters));
+    const selection = await asked.catch((error) => {
+      if (selected === asked) selected = undefined;
+      throw error;
+    });
+    if (selected !== asked) return undefined;
     if (selection.equals && !selection.field) return notice("warn", NEEDS_FIELD);
     const { from = "newest", limit } = visit.parameters;
     const live = from === "live";
@@ -66,6 +74,7 @@ export function recordsPage(visit) {
     visit.change(parameters);
   }
   function searchFor(parameters) {
+    selected = undefined;
     turnTo([""], parameters);
   }
   const trail = [["Topics", "topics"], [topic, "topic", { name: topic }]];
@@ -74,11 +83,14 @@ export function recordsPage(visit) {
 }
 
 /** The filters of the API for the parameters of the page. The list and the download both ask with these. */
-function selectionOf({ topic, partition, from, offset, before, time, until, committed, key, contains, field, equals }) {
-  const ms = (local) => local && Math.max(new Date(local).getTime(), 0);
-  const range = { offset: { offset, end_offset: before }, time: { time_ms: ms(time) } }[from];
+async function selectionOf(parameters) {
+  const { topic, partition, from, offset, before, time, until, committed, key, contains, field, equals } = parameters;
+  const [time_ms, end_time_ms] = await Promise.all(
+    [from === "time" ? time : "", until].map((text) => text && resolveTime(text)),
+  );
+  const range = { offset: { offset, end_offset: before }, time: { time_ms } }[from];
   const filters = { key, contains, field, equals };
-  return { topic, partition, ...range, end_time_ms: ms(until), committed: committed !== "false", ...filters };
+  return { topic, partition, ...range, end_time_ms, committed: committed !== "false", ...filters };
 }
 
 const isSearching = ({ found, stopped }, { limit }) => found.more && found.records.length < limit && !stopped;
@@ -127,7 +139,7 @@ function form(parameters, searchFor) {
   const number = { type: "number", min: 0, max: Number.MAX_SAFE_INTEGER };
   const offset = field("Offset", "offset", { ...number, placeholder: "0", class: "offset" });
   const before = field("Before offset", "before", { ...number, placeholder: "the end", class: "offset" });
-  const time = field("Local time", "time", { type: "datetime-local", step: 1 });
+  const time = field("Time", "time", { placeholder: TIME_EXAMPLES });
   const from = choice({ name: "from", onchange }, STARTS, parameters.from);
   function showFields() {
     for (const [label, start] of [[offset, "offset"], [before, "offset"], [time, "time"]]) {
@@ -150,7 +162,7 @@ function form(parameters, searchFor) {
     offset,
     before,
     time,
-    field("Until", "until", { type: "datetime-local", step: 1 }),
+    field("Until", "until", { placeholder: TIME_EXAMPLES }),
     field("Partition", "partition", { ...number, placeholder: "all", class: "narrow" }),
     field("Limit", "limit", { type: "number", min: 1, max: LIMIT_MAX, placeholder: LIMIT, class: "narrow" }),
     h("label", "Transactions", choice({ name: "committed", onchange }, TRANSACTIONS, parameters.committed)),
