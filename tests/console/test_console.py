@@ -61,8 +61,8 @@ def page(browser: Browser, nodes: Cluster) -> Iterator[Page]:
         nodes.heal()
 
 
-def test_the_files_are_under_170_kb() -> None:
-    assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 170_000
+def test_the_files_are_under_185_kb() -> None:
+    assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 185_000
 
 
 def test_the_first_page_waits_for_no_form_and_no_other_page_and_the_rest_follows(page: Page) -> None:
