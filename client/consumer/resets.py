@@ -175,6 +175,20 @@ class Resets:
             self.ready[position] = anew
 
 
+async def fetch_epoch_end_offset(cluster: Cluster, tp: TopicPartition, epoch: int, leader: int) -> tuple[int, int]:
+    """The leader's newest epoch up to this one, and the offset at which it ends; -1 if unknown. Raises KafkaError."""
+    row = apis.OffsetForLeaderPartition(partition=tp.partition, current_leader_epoch=-1, leader_epoch=epoch)
+    request = apis.OffsetForLeaderEpochRequest(
+        replica_id=-1, topics=[apis.OffsetForLeaderTopic(topic=tp.topic, partitions=[row])]
+    )
+    answer = cast(apis.OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
+    partition = answer.topics[0].partitions[0]
+    if partition.error_code:
+        refused = for_code(partition.error_code)(f"{tp.topic}-{tp.partition}: the leader cannot compare the two logs")
+        raise add_missing_permission(refused, "DESCRIBE", topic=tp.topic)
+    return partition.leader_epoch, partition.end_offset
+
+
 def _format_partition(tp: TopicPartition) -> str:
     return f"{tp.topic}[{tp.partition}]"
 

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import cast
 from uuid import UUID
 
 from logeion.actors.controller.recovery import Copy, SurvivorReport
 from logeion.actors.metadata.leaps import EPOCH_LEAP
 from logeion.cli.kit.common import CliError
 from logeion.client.admin.operations import Operations, PartitionState
-from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
+from logeion.client.consumer.resets import fetch_epoch_end_offset
 from logeion.client.net.cluster import Cluster
-from logeion.client.permissions import add_missing_permission
-from logeion.wire import apis
-from logeion.wire.errors import for_code
+from logeion.client.positions import TopicPartition
 
 
 async def find_records_only_on_node(cluster: Cluster, report: SurvivorReport) -> list[str]:
@@ -50,22 +47,8 @@ async def _first_offset_cluster_lacks(cluster: Cluster, node: int, copy: Copy, s
     if state.leader < 0:
         return copy.end if node in (state.eligible or ()) else copy.start
     epoch, end = await cluster.retrying(
-        partial(_fetch_epoch_end_offset, cluster, copy, state.leader), what="the leader's log"
+        partial(fetch_epoch_end_offset, cluster, TopicPartition(copy.topic, copy.partition), copy.epoch, state.leader),
+        what="the leader's log",
     )
     # If the leader never had the copy's last epoch, the two logs may part anywhere.
     return max(copy.start, end) if epoch == copy.epoch else copy.start
-
-
-async def _fetch_epoch_end_offset(cluster: Cluster, copy: Copy, leader: int) -> tuple[int, int]:
-    row = apis.OffsetForLeaderPartition(partition=copy.partition, current_leader_epoch=-1, leader_epoch=copy.epoch)
-    request = apis.OffsetForLeaderEpochRequest(
-        replica_id=-1, topics=[apis.OffsetForLeaderTopic(topic=copy.topic, partitions=[row])]
-    )
-    answer = cast(apis.OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
-    partition = answer.topics[0].partitions[0]
-    if partition.error_code:
-        refused = for_code(partition.error_code)(
-            f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs"
-        )
-        raise add_missing_permission(refused, "DESCRIBE", topic=copy.topic)
-    return partition.leader_epoch, partition.end_offset
