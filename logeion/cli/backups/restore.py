@@ -22,7 +22,7 @@ from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.console.jobs import ERRORS_PREFIX, STATUS_PREFIX
-from logeion.log.config import BROKER_NAMES, TIERED, VALIDATION_CONFIGS, is_true
+from logeion.log.config import BROKER_NAMES, TIERED, is_true
 from logeion.wire.copies import MARK, MIRROR_VERSION, RESTORE, SOURCE_ID
 from logeion.wire.errors import (
     ClusterAuthorizationFailedError,
@@ -36,6 +36,7 @@ from . import archive, contents, queues, shared
 from .archive import SavedTopic, Shared
 from .backlog import UPLOADING, Backlog
 from .due import Arriving, predict_restore_deletions
+from .filling import FILLING, is_being_filled
 from .processors import Processors
 from .refill import Refill, init_producer_id
 from .source import END, SourceCluster
@@ -43,18 +44,6 @@ from .trial import try_topic_creation
 
 BATCH_BYTES = 512 * 1024
 MORE_NODES = "start more nodes, or add --replicas N"
-# The settings of a topic while it is filled. Its records may be older than the rules that the topic has today.
-FILLING = {
-    "cleanup.policy": "delete",
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
-    "compression.type": "producer",
-    "max.message.bytes": str(2**30),
-    "message.timestamp.type": "CreateTime",
-    "message.timestamp.before.max.ms": str(2**63 - 1),
-    "message.timestamp.after.max.ms": str(2**63 - 1),
-    **{name: "false" for name in VALIDATION_CONFIGS if name.endswith(".validation")},
-}
 
 
 async def existing_topic_names(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
@@ -63,7 +52,7 @@ async def existing_topic_names(cluster: Cluster, topics: list[SavedTopic]) -> se
     names = {topic.name for topic in await admin.topics()}.intersection(topic.name for topic in topics)
     for name in sorted(names):
         settings = {config.name: config.value for config in await admin.topic_configs(name)}
-        if settings.get(MARK) == RESTORE or all(FILLING.get(key, value) == value for key, value in settings.items()):
+        if settings.get(MARK) == RESTORE or is_being_filled(settings):
             raise CliError(f"an earlier restore has left {name} unfinished", format_cli_command("topic delete", name))
     return names
 
