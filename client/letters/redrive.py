@@ -28,7 +28,9 @@ from ..consumer.scan import FETCH_BYTES, Scan
 from ..errors import ClientError, said
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
-from ..producer.producer import Producer
+from ..producer.producer import Delivery, Producer
+from ..producer.record_bytes import record_size_upper_bound
+from ..producer.too_large import may_be_too_large
 from .headers import Origin, parse_origin
 from .sources import LetterSource
 
@@ -37,8 +39,6 @@ REDRIVE_HEADER = "logeion.redrive.group"
 TOGETHER = 500
 # Originals that lie further apart are fetched separately.
 NEAR_OFFSETS = 5000
-# More than the bytes that a batch adds to each part of a record.
-RECORD_OVERHEAD = 64
 
 Unpack = Callable[[memoryview, BatchHeader], list[Record]]
 
@@ -176,10 +176,8 @@ class Redrive:
                         if lock is None:
                             continue
                         # A broker refuses a whole batch for one record. So each refused job gets a try of its own.
-                        # The redrive's header must not keep a job out that has just fitted before.
                         for letter, first in refused.items():
-                            marks = not isinstance(first, MessageTooLargeError)
-                            if error := (await self._resend_dead_letters([letter], producer, marks)).get(letter):
+                            if error := await self._resend_alone(letter, producer, first):
                                 await lock.commit(where, letter.at)
                                 raise _stuck_letter_error(error, group, where, letter.at) from error
                         await lock.commit(where, some[-1].at + 1)
@@ -204,10 +202,22 @@ class Redrive:
             raise ClientError(f"old letters of {where.topic!r} were deleted meanwhile", "redrive again") from error
         yield letters
 
+    async def _resend_alone(self, letter: Letter, producer: Producer, first: LogeionError) -> LogeionError | None:
+        """The error of the letter's last try. ``first`` is that of its first one."""
+        squeezes = isinstance(first, MessageTooLargeError)
+        error = (await self._resend_dead_letters([letter], producer, squeezes=squeezes)).get(letter)
+        if isinstance(error, MessageTooLargeError):
+            # The redrive's header must not keep a job out that has just fitted before.
+            error = (await self._resend_dead_letters([letter], producer, squeezes=True, marks=False)).get(letter)
+        return error
+
     async def _resend_dead_letters(
-        self, letters: Sequence[Letter], producer: Producer | None, marks: bool = True
+        self, letters: Sequence[Letter], producer: Producer | None, *, squeezes: bool = False, marks: bool = True
     ) -> dict[Letter, LogeionError]:
-        """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted."""
+        """Returns the letters that were not acknowledged, in order. Without a producer the letters are only counted.
+
+        With ``squeezes`` each job is compressed as far as possible, whatever the topic tells of its limit.
+        """
         # A letter's headers are not trusted to choose just any topic.
         if self._to is None and (strange := {letter.place.topic for letter in letters}.difference(self._source.reads)):
             raise ClientError(
@@ -215,7 +225,7 @@ class Redrive:
                 "name the topic that shall get the letters (--to TOPIC)",
             )
         originals = await self._fetch_original_jobs(letters)
-        deliveries = {}
+        deliveries: dict[Letter, Delivery] = {}
         for letter in letters:
             job = record_to_resend(letter, originals.get((letter.place, letter.offset)))
             if job is None:
@@ -229,11 +239,13 @@ class Redrive:
                 partition = home if home is not None and home < partitions else None
                 headers = [header for header in job.headers if header[0] != REDRIVE_HEADER]
                 headers += [(REDRIVE_HEADER, self._source.name.encode())] * marks
-                parts = [job.key, job.value, *(part for header in headers for part in header)]
-                await producer.room(sum(len(part or b"") + RECORD_OVERHEAD for part in parts))
-                deliveries[letter] = producer.send_nowait(
-                    topic, job.value, job.key, headers=headers, partition=partition
-                )
+                if squeezes or may_be_too_large(job.key, job.value, headers):
+                    limit = 0 if squeezes else None
+                    sent = await producer.place_large(topic, job.value, job.key, headers, partition, limit=limit)
+                else:
+                    await producer.room(record_size_upper_bound(job.key, job.value, headers))
+                    sent = producer.send_nowait(topic, job.value, job.key, headers=headers, partition=partition)
+                deliveries[letter] = sent
         refused = {}
         for letter, delivery in deliveries.items():
             try:

@@ -18,6 +18,7 @@ from ..errors import RejectError, said
 from ..net.cluster import METADATA, Cluster
 from ..positions import TopicPartition
 from ..producer.producer import Producer
+from ..producer.too_large import may_be_too_large
 from ..topics import DecodeError, Record
 from .headers import Death, format_place, iter_letter_forms
 from .reasons import acknowledgement_reason
@@ -104,7 +105,11 @@ class LetterWriter:
         # A letter gets the current time. With the record's own, retention might delete it at once.
         for letter in copies:
             try:
-                await self._producer.send(topic, letter.value, letter.key, headers=letter.headers)
+                if may_be_too_large(letter.key, letter.value, letter.headers):
+                    await self._producer.prepare(topic)
+                    await (await self._producer.place_large(topic, letter.value, letter.key, letter.headers))
+                else:
+                    await self._producer.send(topic, letter.value, letter.key, headers=letter.headers)
             except errors.MessageTooLargeError as refusal:
                 if needs_copy and letter is copies[-1]:
                     raise

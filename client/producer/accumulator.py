@@ -230,6 +230,13 @@ class Accumulator:
                 closed.append(slot)
         return closed
 
+    def close_open_batches(self) -> None:
+        """Closes all open batches, so that no further record joins one of them."""
+        for queue in self._active.values():
+            if queue.open is not None:
+                queue.waiting.append(queue.open)
+                queue.open = None
+
     def _is_open_batch_blocked(self, queue: _Queue) -> bool:
         """Whether other batches of this partition must be sent or answered before its open batch."""
         return bool(queue.waiting or queue.again) or len(queue.flying) >= self.in_flight_max

@@ -33,6 +33,7 @@ from .failures import Failures, identify_handling
 from .placement import Placement
 from .record_bytes import (
     GivenHeaders,
+    encode_to_fit,
     record_size_upper_bound,
     validate_headers,
     validate_partition,
@@ -42,6 +43,7 @@ from .record_bytes import Headers as Headers
 from .sender import REQUESTS_IN_FLIGHT, Sender
 from .sender import format_unsent_records as format_unsent_records
 from .task_sends import TaskSend
+from .too_large import DEFAULT_BYTES, fetch_max_message_bytes
 from .transaction_accumulator import TransactionAccumulator
 from .transaction_requests import TransactionRequests
 from .transaction_sender import TransactionSender
@@ -434,6 +436,37 @@ class Producer:
                 batch, index, _ = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock)
             self._sender.wake()
         return batch, index
+
+    async def place_large(
+        self,
+        topic: str,
+        value: bytes | None,
+        key: bytes | None,
+        headers: Headers,
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+        *,
+        limit: int | None = None,
+    ) -> Delivery:
+        """Internal: ``place`` for a record that is sent again, and may once have fitted only by its writer's codec.
+
+        The record gets a batch of its own, which is compressed until it fits ``limit``, by default the topic's.
+        """
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else timestamp_ms
+        if limit is None:
+            limit = await fetch_max_message_bytes(self._cluster, topic) or DEFAULT_BYTES
+        encoded = await asyncio.to_thread(encode_to_fit, (stamp, key, value, headers), limit)
+        while True:
+            self._accumulator.close_open_batches()
+            try:
+                batch, index = self.place(topic, value, key, headers, partition, stamp)
+                break
+            except BufferFullError:
+                self._sender.wake()
+                await self.room(record_size_upper_bound(key, value, headers))
+        self._accumulator.close_open_batches()
+        batch.encoded = encoded
+        return Delivery(batch, index, stamp, self.on_wait)
 
     def _place_many(self, stage: deque[Staged]) -> tuple[int, int]:
         """``Accumulator.fill_open_batches``. Only if ``places_many``."""

@@ -10,7 +10,7 @@ from typing import Any
 
 from logeion.wire import record_encoder
 from logeion.wire.batch import new_batch
-from logeion.wire.compression import compress
+from logeion.wire.compression import GZIP, LZ4, ZSTD, compress
 
 from ..time_units import HINT, LIKELY_FROM_MS, LIKELY_UNTIL_MS, warn_once_of_time_unit
 
@@ -20,6 +20,8 @@ GivenHeaders = Sequence[tuple[str, bytes | str | None]] | Mapping[str, bytes | s
 Entry = tuple[int, bytes | None, bytes | None, Headers]
 
 BATCH_OVERHEAD = 61
+# Codecs and their levels, from the quickest to the tightest.
+_TIGHTER = ((0, None), (LZ4, None), (GZIP, None), (GZIP, 9), (ZSTD, 19))
 # Loading the compiled encoder pays from batches of this many records on.
 COMPILED_FROM_RECORDS = 100
 # Never released. A second thread could find the compiled module half initialised, so it encodes plain meanwhile.
@@ -109,10 +111,10 @@ class Encoded:
 
     __slots__ = ("attributes", "base_timestamp", "body", "count", "max_timestamp")
 
-    def __init__(self, entries: list[Entry], codec: int) -> None:
+    def __init__(self, entries: list[Entry], codec: int, level: int | None = None) -> None:
         load_compiled_encoder_if_many(len(entries))
         body, self.base_timestamp, self.max_timestamp = _encode(entries)
-        self.body: bytes | memoryview = compress(codec, body) if codec else body
+        self.body: bytes | memoryview = compress(codec, body, level) if codec else body
         self.attributes: int = codec
         self.count: int = len(entries)
 
@@ -136,3 +138,16 @@ class Encoded:
         )
         self.body = memoryview(batch)[BATCH_OVERHEAD:]  # frees a copy, whose memory the request can use
         return batch
+
+
+def encode_to_fit(entry: Entry, limit: int) -> Encoded:
+    """A batch of this record, with the quickest codec that fits the limit, or else the tightest. It may be slow."""
+    best = None
+    for codec, level in _TIGHTER:
+        encoded = Encoded([entry], codec, level)
+        if best is None or encoded.size < best.size:
+            best = encoded
+        if best.size <= limit:
+            break
+    assert best is not None
+    return best

@@ -10,12 +10,20 @@ from logeion.wire.errors import LogeionError, MessageTooLargeError
 from .. import clock
 from ..net.cluster import Cluster
 from .batches import OutgoingBatch
+from .record_bytes import BATCH_OVERHEAD, Headers, record_size_upper_bound
 
 DESCRIBE_CONFIGS, TOPIC_RESOURCE = 32, 2
 LIMIT = "max.message.bytes"
+# Kafka's default of that limit.
+DEFAULT_BYTES = 2**20 + 12
 # How long to wait for the limit. The producer also works without it: it may lack the permission to ask, and some
 # brokers do not know the request.
 ASK_S = 2.0
+
+
+def may_be_too_large(key: bytes | None, value: bytes | None, headers: Headers, limit: int = DEFAULT_BYTES) -> bool:
+    """Whether a batch of only this record may exceed the limit, unless it is compressed."""
+    return BATCH_OVERHEAD + record_size_upper_bound(key, value, headers) > limit
 
 
 async def fetch_max_message_bytes(cluster: Cluster, topic: str) -> int | None:

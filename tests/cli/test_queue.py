@@ -238,7 +238,10 @@ def test_redrive_warns_of_letters_that_are_older_than_offsets_last(
 
 
 def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, client: Client) -> None:
-    name, small = jobs(client, [b"a", b"b", b"x" * 1000, b"c"]), jobs(client, [], configs={"max.message.bytes": "500"})
+    name, small = (
+        jobs(client, [b"a", b"b", os.urandom(1000), b"c"]),
+        jobs(client, [], configs={"max.message.bytes": "500"}),
+    )
     letters = keep_dead_letters(client, name, copies=True)
     reject(client, name, name, 4)
     records(client, letters, 4)
