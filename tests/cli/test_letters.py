@@ -7,6 +7,7 @@ import os
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pytest
 
 import logeion
@@ -15,9 +16,11 @@ from logeion.client.letters import writer as letter_writer
 from logeion.client.letters.redrive import Redriven
 from logeion.client.partitioner import by_murmur2
 from logeion.wire.letter_topics import LETTERS_KEPT_MS
+from tests.cli.test_topic_copy import large_document
 from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
 from tests.client.queues import PATIENCE_S
+from tests.harness.browser import token
 from tests.harness.polling import until
 
 pytestmark = pytest.mark.second_tier
@@ -26,9 +29,14 @@ KEYS = [b"ada", b"bob", b"joe", b"eve"]
 
 
 @pytest.fixture(scope="module")
-def bootstrap(tmp_path_factory):
-    with some_broker(tmp_path_factory) as (address, _):
-        yield address
+def node(tmp_path_factory):
+    with some_broker(tmp_path_factory) as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def bootstrap(node):
+    return node[0]
 
 
 @pytest.fixture(scope="module")
@@ -127,6 +135,46 @@ def test_a_record_at_its_topics_limit_becomes_a_letter_and_returns(client, name,
     assert ("has no copy" in caplog.text) != has_room
     assert client.admin.redrive(full).sent == {full: 1}
     assert [record.value for record in read(client, full)] == [value, value]
+
+
+@pytest.mark.parametrize("is_small", [False, True])
+def test_a_record_that_has_fitted_by_compression_becomes_a_letter_and_returns_in_order(client, name, command, is_small):
+    if is_small:  # as an administrator may create it
+        client.admin.create_topic(f"dlq.{name}")
+    sent = [b"first", large_document(), b"last"]
+    with client.producer(compression_type="gzip", raise_on_failure=True) as producer:
+        for value in sent:
+            producer.send(name, value, b"ada").result(PATIENCE_S)
+    reject_all(client, name)
+    assert [letter.value for letter in read(client, f"dlq.{name}")] == sent
+    assert "sent 3 records" in command("group", "redrive", name, "--yes")
+    again = read(client, name)[3:]
+    assert [record.value for record in again] == sent and all(record.headers for record in again)
+
+
+def test_a_redrive_compresses_a_record_for_a_topic_with_a_small_limit(client, name):
+    client.admin.create_topic(small := f"{name}-small", configs={"max.message.bytes": 2000})
+    send(client, name, value := b"order " * 5000)
+    reject_all(client, name)
+    assert client.admin.redrive(name, to=small).sent == {small: 1}
+    assert [(record.value, len(record.headers)) for record in read(client, small)] == [(value, 1)]
+
+
+@pytest.mark.skipif(not ON_LOGEION, reason="the console is Logeion's")
+def test_the_console_redrives_a_large_job_of_a_queue(client, name, node):
+    with client.producer(compression_type="gzip", raise_on_failure=True) as producer:
+        producer.send(name, document := large_document())
+    with client.queue(name, group=name) as queue:
+        queue.poll(PATIENCE_S).reject("no stock").result()
+    until(lambda: f"dlq.{name}" in [topic.name for topic in client.admin.topics()] and read(client, f"dlq.{name}"), 30)
+    answer = httpx.post(
+        f"http://{node[1].admin}/api/queue/redrive",
+        json={"name": name},
+        headers={"logeion-token": token(node[1])},
+        timeout=60,
+    )
+    assert answer.json()["rows"] == [{"topic": name, "jobs": 1}], answer.text
+    assert [record.value for record in read(client, name)] == [document] * 2
 
 
 def test_on_decode_error_passes_no_record_whose_copy_does_not_fit(client, name):

@@ -3,25 +3,32 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
+import random
 import signal
 import subprocess
 import time
 import uuid
 
+import httpx
 import msgspec
 import pytest
 
 import logeion
 import logeion.aio
-from logeion.cli.records import copy_receipt
+from logeion.cli.kit.common import CliError
+from logeion.cli.records import copy_receipt, copying
+from logeion.client.admin.admin import Admin
 from logeion.client.partitioner import by_murmur2, partition_by_crc32
 from logeion.client.producer.producer import Producer
+from logeion.errors import PolicyViolationError
+from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, encode_schema_prefix
 from tests.cli import test_usage
 from tests.cli.test_selection import count_offsets
 from tests.harness.broker import running_broker
 from tests.harness.command import LOGEION
-from tests.harness.in_process import records
+from tests.harness.in_process import records, values
 from tests.harness.polling import until
 from tests.harness.ports import free_ports
 
@@ -90,6 +97,17 @@ def committed(run, bootstrap, topic, count):
         return len(lines) >= count and [(int(at), key, int(value)) for at, key, value in map(str.split, lines)]
 
     return sorted(until(read, 30, "the copied records", pause_s=0.1), key=lambda row: row[0])
+
+
+def own_settings(bootstrap, topic):
+    with logeion.connect(bootstrap) as client:
+        return {row.name: row.value for row in client.admin.topic_configs(topic) if row.source == "topic"}
+
+
+def large_document():
+    """3.8 MB that fit a topic's default limit with gzip, but not with lz4."""
+    draw = random.Random(1).randrange
+    return json.dumps([{"id": draw(10**6), "price": draw(10**4), "state": "open"} for _ in range(80_000)]).encode()
 
 
 def interrupt_copy(words, bootstrap, target, how):
@@ -197,20 +215,116 @@ def test_a_target_that_does_not_answer_is_named(here, run):
     assert "the target's cluster" in err and "check --target-bootstrap" in err
 
 
-def test_a_new_target_lacks_the_settings_that_would_refuse_the_records_of_its_source(here, run):
+def test_a_new_target_gets_no_validation_of_subjects_that_it_lacks(here, run):
     source = new_topic(here, 1, configs={"confluent.value.schema.validation": "true"})
     with logeion.connect(here) as client, client.producer(raise_on_failure=True) as producer:
         producer.send(logeion.Topic(source, value=Sale, codec="avro"), Sale(7), timestamp_ms=NOW_MS)
-    run("topic", "config", source, "--set", "message.timestamp.before.max.ms=1m")
     out, err = run("topic", "copy", source, f"{source}-2")
-    assert out == f"1 record -> {source}-2\n" and err.count("is left out") == 2
-    _, err = run("topic", "copy", source, f"{source}-3", "-c", "confluent.value.schema.validation=true", code=1)
+    assert out == f"1 record -> {source}-2\n" and err.count("is left out") == 1
+    target = new_topic(here, 1, configs={"confluent.value.schema.validation": "true"})
+    _, err = run("topic", "copy", source, target, code=1)
     assert "no version of the subject" in err and "change the target's settings" in err
 
 
-def test_a_schema_id_behind_a_tombstone_gets_a_warning_on_another_cluster(here, there, run):
-    source = new_topic(here, 1)
-    with logeion.connect(here) as client, client.producer(linger_ms=10_000, raise_on_failure=True) as producer:
-        producer.send(source, None, b"ada")
-        producer.send(source, b"\0\0\0\0\1\2", b"bob")
-    assert "other schemas under the same ids" in run("topic", "copy", source, source, "--target-bootstrap", there)[1]
+def test_a_new_target_keeps_the_times_and_takes_all_records_also_in_a_later_run(here, there, run):
+    source, document = new_topic(here, 1), large_document()
+    with logeion.connect(here) as client, client.producer(compression_type="gzip", raise_on_failure=True) as producer:
+        producer.send(source, b"without a key", timestamp_ms=NOW_MS).result(30)
+        producer.send(source, os.urandom(1_040_000), b"above the later limit").result(30)
+        settings = {
+            "cleanup.policy": "compact",
+            "min.compaction.lag.ms": "86400000",
+            "max.message.bytes": "1000000",
+            "message.timestamp.type": "LogAppendTime",
+            "message.timestamp.before.max.ms": "1",
+        }
+        client.admin.alter_topic(source, set_values=settings)
+        for turn in range(2):
+            producer.send(source, document, b"%d" % turn).result(30)
+            producer.send(source, b"small", b"last %d" % turn).result(30)
+            run("topic", "copy", source, source, "--target-bootstrap", there, "--yes")
+            ours, theirs = ([(each.timestamp, each.value) for each in records(at, source)] for at in (here, there))
+            assert ours == theirs and len(ours) == 4 + 2 * turn
+            assert own_settings(there, source) == settings | {"retention.bytes": "-1"}
+
+
+@pytest.mark.parametrize("step", ["Copy.run", "Copy._check_records", "tighten_settings"])
+def test_a_copy_that_has_ended_early_still_gives_the_target_its_settings(here, run, monkeypatch, step):
+    async def fail(*_):
+        raise CliError("the end")
+
+    settings = {"cleanup.policy": "compact", "message.timestamp.type": "LogAppendTime"}
+    source, own = new_topic(here, 1, 3, settings), ["-c", "retention.ms=86400000"]
+    with monkeypatch.context() as patch:
+        patch.setattr(f"{copying.__name__}.{step}", fail)
+        run("topic", "copy", source, f"{source}-2", *own, code=1)
+    assert own_settings(here, f"{source}-2")["cleanup.policy"] == "delete"
+    # A receipt remembers -c.
+    assert "no effect" not in run("topic", "copy", source, f"{source}-2", *own * (step == "Copy.run"))[1]
+    assert own_settings(here, f"{source}-2") == settings | {"retention.ms": "86400000"}
+    assert records(here, f"{source}-2")[0].timestamp == records(here, source)[0].timestamp
+
+
+def test_it_asks_before_an_existing_target_replaces_the_times(here, run):
+    source, target = new_topic(here, 1, 3), new_topic(here, 1, configs={"message.timestamp.type": "LogAppendTime"})
+    assert "lose their timestamps" in run("topic", "copy", source, target, code=2)[1]
+    assert run("topic", "copy", source, target, "--yes")[0] == f"3 records -> {target}\n"
+    assert own_settings(here, target) == {"message.timestamp.type": "LogAppendTime"}
+
+
+def test_settings_that_a_policy_refuses_are_left_out(here, run, monkeypatch):
+    async def create_by_policy(admin, name, *, configs, **more):
+        if "segment.ms" in configs or int(configs.get("max.message.bytes", 0)) > 2**23:
+            raise PolicyViolationError("not in this cluster")
+        await create_topic(admin, name, configs=configs, **more)
+
+    source, create_topic = (
+        new_topic(here, 1, 3, {"segment.ms": "60000", "retention.ms": "86400000"}),
+        Admin.create_topic,
+    )
+    monkeypatch.setattr(Admin, "create_topic", create_by_policy)
+    out, err = run("topic", "copy", source, f"{source}-2")
+    assert out.startswith("3 records") and err.count("is left out") == 1 and "segment.ms=60000 is left out" in err
+    assert own_settings(here, f"{source}-2") == {"retention.ms": "86400000"}
+
+
+def test_another_cluster_gets_only_schema_ids_that_mean_the_same_there(here, there, run, tmp_path):
+    def register(url, subject, field, **spelling):
+        schema = {"type": "record", "name": "Sale", "fields": [{"name": field, "type": "long"}]}
+        body = {"schema": json.dumps(schema, **spelling)}
+        number = httpx.post(f"{url}/subjects/{subject}/versions", json=body).raise_for_status().json()["id"]
+        return number, httpx.get(f"{url}/subjects/{subject}/versions/1").json()["guid"]
+
+    def copy(*flags, code, to=None, **record):
+        name = new_topic(first.bootstrap, 1, 1)
+        with logeion.connect(first.bootstrap) as client, client.producer(linger_ms=10_000) as producer:
+            producer.send(name, None, b"ada")
+            producer.send(name, **{"value": b"\2", "key": b"\2"} | record)
+        words = "topic", "copy", name, name, "--target-bootstrap", to or second.bootstrap
+        err = run(*words, *flags, code=code, at=first.bootstrap)[1]
+        if code:
+            assert values(to or second.bootstrap, name) == [b"0"] and "--no-schema-check" in err
+            run(*words, *flags, code=code, at=first.bootstrap)
+            run(*words, "--no-schema-check", at=first.bootstrap)
+        assert len(values(to or second.bootstrap, name)) == 3
+        return err
+
+    ports = free_ports(2)
+    ours, theirs = (f"http://127.0.0.1:{port}" for port in ports)
+    with (
+        running_broker(tmp_path / "first", "--registry-port", str(ports[0])) as first,
+        running_broker(tmp_path / "second", "--registry-port", str(ports[1])) as second,
+    ):
+        assert register(ours, "a", "same")[0] == register(theirs, "a", "same", indent=2, sort_keys=True)[0] == 1
+        (_, guid), _ = register(ours, "b", "cents"), register(theirs, "b", "euros")
+        register(ours, "c", "more")
+        same, other, lacking, unknown = (encode_schema_prefix(number) for number in (1, 2, 3, 77))
+        copy(value=same + b"\2", key=unknown, code=0)
+        copy(key=(5).to_bytes(8), code=0)
+        assert "the value of" in copy(value=other + b"\2", code=1)
+        assert "schema 2, which is another schema" in copy(key=other + b"\2", code=1)
+        assert "schema 3, which the target's registry lacks" in copy(headers=[(KEY_HEADER, lacking)], code=1)
+        assert f"schema {guid}" in copy(headers=[(VALUE_HEADER, encode_schema_prefix(guid))], code=1)
+        assert "no registry of the target is known" in copy(value=same + b"\2", to=there, code=1)
+        (tmp_path / "shared.properties").write_text(f"schema.registry.url={ours}\n")
+        copy("--target-profile", tmp_path / "shared.properties", value=other + b"\2", code=0)

@@ -1,6 +1,6 @@
 """The sample of data formats 3 and 4: a crashed node with a journal, a queue, schemas, a processor and an export.
 
-Samples after 0.5.0 also have the receipt of a ``topic copy``, in format 1.
+Samples after 0.5.0 also have the receipt of a ``topic copy``. That of fb8e8aed has format 1.
 
 The processor was written against commit c6cf3d73. Do not change it: the samples hold its state.
 """

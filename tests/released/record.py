@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.released import applications, copies, databases, finished, outbox_schemas, topics
+from tests.released import applications, copies, copy_receipts, databases, finished, outbox_schemas, topics
 
 SAMPLES = Path(__file__).with_name("samples")
 LAUNCHER_FILES = ("log", "ready", "ready.json")
@@ -29,6 +29,7 @@ KINDS = {
     "three-nodes": Kind(partial(topics.write, count=3), topics.check),
     "applications": Kind(applications.write, applications.check),
     "copies": Kind(copies.write, copies.check),
+    "copy-receipts": Kind(copy_receipts.write, copy_receipts.check),
     "databases": Kind(databases.write, databases.check),
     "finished": Kind(finished.write, finished.check),
     "outbox-schemas": Kind(outbox_schemas.write, outbox_schemas.check),

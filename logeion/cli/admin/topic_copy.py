@@ -45,6 +45,11 @@ if TYPE_CHECKING:
 )  # fmt: skip
 @click.option("-r", "--replication-factor", type=click.IntRange(min=1), help="The replicas of a new target.")
 @click.option("-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting of a new target.")
+@click.option("--allow-gaps", is_flag=True, help="Go on if records or tombstones were deleted before they were copied.")
+@click.option(
+    "--no-schema-check", is_flag=True,
+    help="Copy to another cluster even if its registry may have other schemas under the records' ids.",
+)  # fmt: skip
 @yes_option
 @output_option
 @registry_url_option
@@ -59,6 +64,8 @@ def copy_topic(
     partitioner: str | None,
     replication_factor: int | None,
     configs: tuple[str, ...],
+    allow_gaps: bool,
+    no_schema_check: bool,
     yes: bool,
     output: str,
     bootstrap: str,
@@ -69,7 +76,8 @@ def copy_topic(
 
     A missing target gets the source's partitions and settings. If the target has records, the command asks first.
     After an interruption, run the same command again: readers of committed records then get each record once. After a
-    complete copy, the same command adds the records that are new.
+    complete copy, the same command adds the records that are new. A copy that cannot be complete fails, and says what
+    is missing.
     """
     begin = "start" if begin is None else begin
     wanted = parse_selection(begin, selecting, committed=committed)
@@ -87,18 +95,20 @@ def copy_topic(
 
     async def copy_records(cluster: Cluster) -> int:
         from logeion.cli.records.copy_target import open_source_and_target
-        from logeion.cli.records.copying import Copy
+        from logeion.cli.records.copying import Consent, Copy
 
         other = (
             create_cluster_client(",".join(address.replace(",", " ").split()), timeout_s, profile) if address else None
         )
         try:
             if other is not None:
+                other.settings = profile.client_settings()  # for its registry
                 await _connect_to_target(other)
             ends = await open_source_and_target(
                 cluster, source, other or cluster, target, wanted, replication_factor, settings
             )
-            return await Copy(*ends, wanted, identity, partitioner).run(yes=yes)
+            consent = Consent(yes=yes, gaps=allow_gaps, any_schema_ids=no_schema_check)
+            return await Copy(*ends, wanted, identity, partitioner, consent).run()
         finally:
             if other is not None:
                 await other.close()
