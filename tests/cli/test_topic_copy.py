@@ -20,6 +20,7 @@ import logeion.aio
 from logeion.cli.kit.common import CliError
 from logeion.cli.records import copy_receipt, copying
 from logeion.client.admin.admin import Admin
+from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.partitioner import by_murmur2, partition_by_crc32
 from logeion.client.producer.producer import Producer
 from logeion.errors import PolicyViolationError
@@ -166,6 +167,24 @@ def test_it_asks_before_it_adds_to_records_and_a_later_run_adds_only_the_new_one
     assert "has grown" in run("topic", "copy", source, target, "--yes", code=1)[1]
 
 
+def test_a_receipt_of_format_1_in_several_groups_is_continued(here, run, monkeypatch):
+    def encode_format_1(receipt, progress):
+        offsets, first = [cursor.offset for cursor in progress.cursors], logeion.TopicPartition(target, 0)
+        shared = {"format": 1, "partitions": progress.partitions, "times": progress.times, "is_complete": True}
+        texts = {at: json.dumps(shared | {"offsets": offsets[at : at + 3]}) for at in (0, 3)}
+        return {receipt._name_part(at): {first: CommittedOffset(0, text)} for at, text in texts.items()}
+
+    source, target = new_topic(here, 5, 50), new_topic(here, 5)
+    with monkeypatch.context() as patch:
+        patch.setattr(copy_receipt.Receipt, "encode_changes", encode_format_1)
+        run("topic", "copy", source, target)
+    monkeypatch.setattr(copy_receipt, "PARTITIONS_PER_GROUP", 2)
+    for first in (50, 100):
+        fill(here, source, range(first, first + 50))
+        assert run("topic", "copy", source, target, "--yes")[0] == f"50 records -> {target}\n"
+    assert committed(run, here, target, 150) == committed(run, here, source, 150)
+
+
 def test_a_key_that_has_moved_in_the_source_is_in_one_partition_and_in_order(here, run):
     source = new_topic(here, 2, 100)
     run("topic", "grow", source, 3)
@@ -286,6 +305,7 @@ def test_settings_that_a_policy_refuses_are_left_out(here, run, monkeypatch):
     out, err = run("topic", "copy", source, f"{source}-2")
     assert out.startswith("3 records") and err.count("is left out") == 1 and "segment.ms=60000 is left out" in err
     assert own_settings(here, f"{source}-2") == {"retention.ms": "86400000"}
+    assert "is left out" not in run("topic", "copy", source, f"{source}-3", "-c", "segment.ms=60000", code=1)[1]
 
 
 def test_another_cluster_gets_only_schema_ids_that_mean_the_same_there(here, there, run, tmp_path):

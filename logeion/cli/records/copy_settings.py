@@ -13,6 +13,7 @@ from logeion.client.admin.retention import is_unchosen
 from logeion.client.net.cluster import Cluster
 from logeion.errors import (
     InvalidConfigError,
+    KafkaError,
     PolicyViolationError,
     RequestTimedOutError,
     TopicAuthorizationFailedError,
@@ -80,7 +81,6 @@ async def create_lenient_topic(
             name, partitions=partitions, replication_factor=replicas, configs=settings, validate_only=validate_only
         )
 
-    await create(own)
     final = {**await _find_accepted(copied, lambda some: create({**some, **own}), _warn_of_refusal), **own}
     # A user who could not change them later gets only the lenient settings that keep the timestamps.
     may_alter = await _may_alter_settings(admin, name)
@@ -101,7 +101,7 @@ async def _may_alter_settings(admin: Admin, name: str) -> bool:
     try:
         with contextlib.suppress(UnknownTopicOrPartitionError):
             await admin.alter_topic(name)
-    except TopicAuthorizationFailedError, PolicyViolationError:
+    except KafkaError:
         return False
     return True
 
@@ -115,6 +115,7 @@ async def _find_accepted(
     with contextlib.suppress(*_REFUSALS):
         await attempt(dict(settings))
         return dict(settings)
+    await attempt({})  # raises a refusal that has another cause
     taken: dict[str, str] = {}
     for key, value in sorted(settings.items()):
         try:
