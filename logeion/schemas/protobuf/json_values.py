@@ -102,9 +102,11 @@ def _iter_items(field: Any, name: str, given: Any) -> Iterator[tuple[list[str | 
     if not isinstance(field.default_value, list):
         yield [name], given, given
     elif _is_map(field) and isinstance(given, dict):
-        yield from (([name, str(key)], item, {key: item}) for key, item in given.items())
+        for key, item in given.items():
+            yield [name, str(key)], item, {key: item}
     elif not _is_map(field) and isinstance(given, list | tuple):
-        yield from (([name, index], item, [item]) for index, item in enumerate(given))
+        for index, item in enumerate(given):
+            yield [name, index], item, [item]
     else:
         raise _at([name], PayloadError(f"{format_json_preview(given)} is no {'map' if _is_map(field) else 'list'}"))
 
