@@ -44,7 +44,8 @@ def _decimal_field_names(schema: Schema) -> tuple[str, ...]:
 class Decoding:
     """Other bytes may look as if they named a schema. So what cannot be decoded stays as it is, with one note."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, use: str = "printed") -> None:
+        self._use = use  # what becomes of the records, for notes
         self._registry: Registry | None = make_registry_client(cluster)
         self._schemas: dict[int | str, Schema] = {}
         self._decimals: dict[int | str, tuple[str, ...]] = {}
@@ -100,7 +101,7 @@ class Decoding:
                 self._misses += 1
                 if error.status == 401 or (self._misses >= MISSES_MAX and not self._schemas):
                     self._registry = None
-                    print_err(f"note: all further records are printed as with --raw: {error.message}")
+                    print_err(f"note: all further records are {self._use} as with --raw: {error.message}")
                     return None
                 raise
             put_with_eviction(self._schemas, schema_id, parse_registry_schema(source))
@@ -115,4 +116,4 @@ class Decoding:
         if not self._noted:
             self._noted = True
             reason = error.message if isinstance(error, RegistryError) else error
-            print_err(f"note: {what} cannot be decoded: {reason}; such parts are printed as they are")
+            print_err(f"note: {what} cannot be decoded: {reason}; such parts are {self._use} as they are")
