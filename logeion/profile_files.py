@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import codecs
+import json
 import os
 import re
 from pathlib import Path
@@ -65,17 +65,12 @@ def read_profile_properties(source: str) -> dict[str, str]:
             content = file.read(FILE_MAX + 1)
         if len(content) > FILE_MAX:
             raise ProfileError(f"{path} has more than {FILE_MAX} bytes: name a file of KEY=VALUE lines")
-        return {key: value.strip() for key, value in javaproperties.loads(_decode_text(content)).items()}
+        text = content.decode(json.detect_encoding(content))
+        return {key: value.strip() for key, value in javaproperties.loads(text).items()}
     except OSError as cause:
         raise ProfileError(f"cannot read the profile {path}: {cause.strerror}") from None
+    except UnicodeDecodeError as cause:
+        line = cause.object.count(b"\n", 0, cause.start) + 1
+        raise ProfileError(f"{path}: line {line} is not UTF-8: save the file as UTF-8") from None
     except ValueError:
         raise ProfileError(f"{path} is not a properties file: check its encoding, and double each \\") from None
-
-
-def _decode_text(content: bytes) -> str:
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16")
-    try:
-        return content.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return content.decode("latin-1")  # Java's own encoding of these files

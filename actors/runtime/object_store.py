@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import codecs
 import importlib.util
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -72,8 +72,8 @@ def _load_s3_access(settings: TieringSection) -> Access:
 
 def _parse_env_file(data: bytes, where: str) -> dict[str, str]:
     """The variables of an environment file, or of an AWS credentials file with one profile."""
-    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-    found = [match for line in data.decode(encoding, "replace").splitlines() if (match := _ASSIGNMENT.fullmatch(line))]
+    lines = data.decode(json.detect_encoding(data), "replace").splitlines()
+    found = [match for line in lines if (match := _ASSIGNMENT.fullmatch(line))]
     values = {match["name"].upper(): match["value"] for match in found}
     if len(values) < len(found):
         raise ConfigError(f"{where} sets a variable twice: keep one set of keys in it")

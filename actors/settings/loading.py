@@ -7,9 +7,9 @@ kept for ``logeion config show --origin``.
 
 from __future__ import annotations
 
-import codecs
 import difflib
 import functools
+import json
 import re
 import sys
 import typing
@@ -134,7 +134,7 @@ def _read_toml_file(file: Path) -> dict[str, Any]:
             raise ConfigError(
                 f"{file}: the file has more than {FILE_BYTES_MAX >> 20} MiB: check that it is the right file"
             )
-        if re.search(_DEEP_KEY, text := _decode_file_text(data)):
+        if re.search(_DEEP_KEY, text := data.decode(json.detect_encoding(data))):
             raise too_deep
         parsed = msgspec.toml.decode(text)
     except RecursionError:
@@ -155,14 +155,6 @@ def _read_toml_file(file: Path) -> dict[str, Any]:
 def _is_deeper(value: object, levels: int) -> bool:
     items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
     return levels < 0 or any(_is_deeper(item, levels - 1) for item in items)
-
-
-def _decode_file_text(data: bytes) -> str:
-    """The text of a file as editors save it: UTF-8, with or without a byte-order mark, or UTF-16 with one. Raises
-    ``UnicodeDecodeError``."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16")
-    return data.decode("utf-8-sig")
 
 
 def _apply_layer(

@@ -19,6 +19,7 @@ from logeion.cli.shells.names import LiveNames
 from logeion.cli.shells.session import Session
 from logeion.client.kafka_names import translate_settings
 from logeion.client.registry.access import Access
+from logeion.profile_files import ProfileError, read_profile_properties
 from tests.cli.test_usage import run
 
 JAVA = """# for Kafka's tools
@@ -36,13 +37,19 @@ def _own_folder(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
 def test_a_file_for_kafkas_tools_is_read_however_it_was_saved(tmp_path, encoding, newline):
     path = tmp_path / "client.properties"
     path.write_text(JAVA, encoding=encoding, newline=newline)
     login = profiles.load_profile(str(path)).build_security_config().login
     assert (login.mechanism, login.user, login.password) == ("SCRAM-SHA-512", "ada", "thé; username='x'")
+
+
+def test_a_file_in_latin_1_is_refused_with_its_line(tmp_path):
+    (path := tmp_path / "client.properties").write_text("acks=all\nsasl.password=thé\n", encoding="latin-1")
+    with pytest.raises(ProfileError, match="line 2 is not UTF-8: save the file as UTF-8"):
+        read_profile_properties(str(path))
 
 
 @given(st.text())
