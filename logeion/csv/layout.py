@@ -286,9 +286,11 @@ def _find_label_above_numbers(cells: list[str], below: list[list[str]]) -> int |
     """A column where a row without any figure has a word above figures."""
     if any(map(FIGURE.fullmatch, cells)):
         return None
+    # A dash may be a missing value. But a row with nothing else says that its columns have no unit.
+    only_dashes = len(cells) > 1 and set(cells) <= {"", "-"}
     columns = []
     for column, cell in enumerate(cells):
         values = [row[column] for row in below if column < len(row) and row[column]]
-        if not _NO_VALUE.fullmatch(cell) and all(map(FIGURE.fullmatch, values)):
+        if (cell if only_dashes else not _NO_VALUE.fullmatch(cell)) and all(map(FIGURE.fullmatch, values)):
             columns += [column] * len(values)
     return columns[0] if len(columns) > 1 else None

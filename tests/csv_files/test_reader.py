@@ -117,6 +117,7 @@ def test_odd_data_stays_data(text, first):
         ("a,b\nx,1\nSumme,1\n", "row 3, .*--totals", {"totals": "skip"}, ["x", "1"]),
         ("a,b\nx\ny,1\n", "row 2, column 'b': .*--pad-rows", {"pad_rows": True}, ["x", ""]),
         ('a\tb\nx\t1\n"Big" box\t2\n', "row 3: .*--no-quotes", {"no_quotes": True}, ["x", "1"]),
+        ("a,b,c\n-,,-\n1,x,2\n3,y,4\n", "row 2, .*--skip-row 2", {"skip_rows": [2]}, ["1", "x", "2"]),
         ("a,a\nx,1\n", "columns 1 and 2 .*--columns", {"header_row": 1, "columns": "ab"}, ["x", "1"]),
         ("a,b\nИван,1\n".encode("cp1251"), "row 2, column 'a': .*--encoding", {"encoding": "cp1251"}, ["Иван", "1"]),
         ("a,b\nŁódź,1\n".encode("cp1250"), "row 2, column 'a': .*--encoding", {"encoding": "cp1250"}, ["Łódź", "1"]),
