@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import tzinfo
 from typing import Literal, get_args
 
+from logeion.transcoding import check_encoding
 from logeion.wire.error_base import Portable
 
 CellType = Literal["text", "integer", "number", "boolean", "date", "time", "datetime", "timestamp", "json"]
@@ -32,7 +33,7 @@ class Options:
     separator: str | None = None
     """The character between cells. Default: a comma, semicolon, tab or ``|``, as the first lines show."""
     encoding: str | None = None
-    """The encoding of a file without a byte-order mark. Default: UTF-8, UTF-16, or Windows-1252 for Western text."""
+    """The encoding of a file without a byte-order mark. Default: UTF-8 if it is valid, else a guess with a note."""
     decimal: Literal[".", ","] | None = None
     """The decimal mark. Default: as the file's other numbers show."""
     date_order: Literal["dmy", "mdy", "ymd"] | None = None
@@ -74,10 +75,7 @@ class Options:
             raise ValueError(f"nulls is a list of words, such as [{self.nulls!r}]")
         if self.separator is not None:
             check_separator(self.separator)
-        try:
-            b"0000".decode(self.encoding or "utf-8", "replace")
-        except LookupError, UnicodeError:
-            raise ValueError(f"there is no encoding {self.encoding!r}; try one like cp1252 or shift_jis") from None
+        check_encoding(self.encoding or "utf-8")
 
 
 def check_separator(separator: str) -> None:

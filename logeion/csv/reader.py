@@ -301,7 +301,7 @@ class Reader:
                 raise self._make_error(f"{format_cell_preview(cells[at])} is in a column without a name", hint, at)
         if not text.isascii() and UNDECODED.search(text):
             at = next(at for at, cell in enumerate(cells) if UNDECODED.search(cell))
-            raw = cells[at][:60].encode(errors="surrogateescape" if options.encoding is None else "replace")
+            raw = cells[at][:60].encode(errors="surrogateescape" if self._text.encoding == "utf-8" else "replace")
             raise self._make_error(f"the encoding of {str(raw)[1:]} is unknown, or changes", NAME_ENCODING, at)
         if record.unguarded:
             self._add_row_note("read without the apostrophe that keeps a formula from running", record)

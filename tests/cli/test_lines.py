@@ -11,9 +11,10 @@ import pytest
 from hypothesis import given, seed, settings
 
 from logeion.cli.records.items import BadLineError, Form, Items
-from logeion.cli.records.lines import Lines, UnreadableError, unescape_separator
+from logeion.cli.records.lines import Lines, unescape_separator
 from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Item
+from logeion.transcoding import UnreadableError
 
 MARKED = {
     "utf-8": codecs.BOM_UTF8,
@@ -30,10 +31,9 @@ def pieces_of(data: bytes, cuts: Sequence[int]) -> list[bytes]:
     return [piece for piece in found if piece]
 
 
-def lines_of(data: bytes, cuts: Sequence[int] = ()) -> list[bytes]:
-    lines = Lines()
-    found = [line for piece in pieces_of(data, cuts) for line in lines.feed(piece)]
-    return found + lines.flush()
+def lines_of(data: bytes, cuts: Sequence[int] = (), encoding: str | None = None) -> list[bytes]:
+    items = Items([""], Form(encoding=encoding))
+    return [item.value or b"" for piece in (*pieces_of(data, cuts), b"") for item in items.parse_chunk(piece)]
 
 
 CUTS = st.lists(st.integers(0, 200), max_size=6)
@@ -69,7 +69,11 @@ def test_other_bytes_stay_as_they_are_however_they_arrive(data: bytes, cuts: lis
     data = b"\x01" + data
     whole = data.split(b"\n")
     expected = [line.removesuffix(b"\r") for line in whole[:-1]] + [line for line in whole[-1:] if line]
-    assert lines_of(data, cuts) == expected
+    assert lines_of(data, cuts, "utf-8") == expected
+    try:
+        assert lines_of(data, cuts) == expected
+    except BadLineError as error:  # some bytes are also text in UTF-16 or UTF-32
+        assert b"\0" in data and "--encoding utf-8" in error.hint
 
 
 def test_each_line_is_there_as_soon_as_it_has_ended() -> None:
@@ -87,15 +91,8 @@ def test_a_line_without_end_is_refused_before_memory_is() -> None:
             lines.feed(b"x" * 100)
 
 
-@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
-def test_utf_16_without_a_mark_is_named(encoding: str) -> None:
-    with pytest.raises(UnreadableError, match=r"UTF-16[LB]E without a byte-order mark") as caught:
-        lines_of("one\ntwo\n".encode(encoding))
-    assert "iconv -f UTF-16" in caught.value.hint
-
-
 def test_a_mark_that_does_not_fit_is_named() -> None:
-    with pytest.raises(UnreadableError, match="UTF-16"):
+    with pytest.raises(BadLineError, match="line 1 is not utf-16"):
         lines_of(codecs.BOM_UTF16_LE + b"odd")
 
 
@@ -171,13 +168,13 @@ def test_what_is_unusual_about_a_file_is_said() -> None:
 @pytest.mark.parametrize(
     ("text", "hint"),
     [
-        ('{"value": "caf\udce9"}', "iconv -f CP1252"),
+        ('{"value": "é caf\udce9"}', "--encoding"),
         ('[\n{"value": "a"}\n]', "jq -c ."),
         ('[{"value": "a"}]', "jq -c '.[]'"),
         ('{"value": "a"}\r{"value": "b"}', "tr '\\r'"),
         ('{"id": 1}', "without --input json"),
         ('"text"', "without --input json"),
-        ('{"value": {"a": "caf\udce9"}}', "iconv -f CP1252"),
+        ('{"value": {"é": "caf\udce9"}}', "--encoding"),
         ('{"value": {}, "value_schema_id": 1}', "--subject"),
         ('{"partition": "0"}', 'write {"value"'),
     ],

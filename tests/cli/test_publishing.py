@@ -271,3 +271,27 @@ def test_a_pipe_that_is_read_no_further_is_no_failure(bootstrap: str, command: s
     line = f"{shlex.quote(sys.executable)} -m logeion {command} -b {bootstrap} | true; echo ${{PIPESTATUS[0]}}"
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, timeout=40)
     assert (done.stdout, done.stderr) == ("0\n", "")
+
+
+def test_a_code_page_is_guessed_for_json_and_named_for_lines(bootstrap: str) -> None:
+    logeion(bootstrap, "topic", "create", "towns", "-p", "1")
+    code, _, err = run(bootstrap, "produce", "towns", "--input", "json", given='{"value": "Győr"}'.encode("cp1250"))
+    assert code == 0 and "read as cp1250; if 'Győr' is wrong" in err
+    assert run(bootstrap, "produce", "towns", "--encoding", "cp1250", given="Kőszeg".encode("cp1250"))[0] == 0
+    code, _, err = run(bootstrap, "produce", "towns", "--encoding", "base64", given=b"a")
+    assert code == 2 and "there is no encoding 'base64'" in err
+    assert run(bootstrap, "consume", "towns")[1].decode() == "Győr\nKőszeg\n"
+
+
+def test_a_slow_pipe_tells_of_lines_that_wait_for_a_guess_and_counts_them(bootstrap: str) -> None:
+    command = [sys.executable, "-m", "logeion", "produce", "waiting", "--input", "json", "-b", bootstrap]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stdin and process.stderr
+        try:
+            process.stdin.write('{"value": "Bonn"}\n{"value": "Köln"}\n{"value": "Ulm"}\n'.encode("cp1252"))
+            process.stdin.flush()
+            assert any(b"with --encoding they do not" in line for line in process.stderr)
+            until(lambda: run(bootstrap, "consume", "waiting")[1] == b"Bonn\n", 60)
+        finally:
+            process.terminate()
+        assert b"1 record published, 2 not" in process.stderr.read()

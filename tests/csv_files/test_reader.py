@@ -119,10 +119,6 @@ def test_odd_data_stays_data(text, first):
         ('a\tb\nx\t1\n"Big" box\t2\n', "row 3: .*--no-quotes", {"no_quotes": True}, ["x", "1"]),
         ("a,b,c\n-,,-\n1,x,2\n3,y,4\n", "row 2, .*--skip-row 2", {"skip_rows": [2]}, ["1", "x", "2"]),
         ("a,a\nx,1\n", "columns 1 and 2 .*--columns", {"header_row": 1, "columns": "ab"}, ["x", "1"]),
-        ("a,b\nИван,1\n".encode("cp1251"), "row 2, column 'a': .*--encoding", {"encoding": "cp1251"}, ["Иван", "1"]),
-        ("a,b\nŁódź,1\n".encode("cp1250"), "row 2, column 'a': .*--encoding", {"encoding": "cp1250"}, ["Łódź", "1"]),
-        ("a,b\n東京,1\n".encode("sjis"), "row 2, column 'a': .*--encoding", {"encoding": "sjis"}, ["東京", "1"]),
-        ("a,b\nJäger,1\n".encode("cp850"), "row 2, column 'a': .*--encoding", {"encoding": "cp850"}, ["Jäger", "1"]),
     ],
 )
 def test_an_ambiguous_file_is_refused_and_the_named_option_decides(data, said, option, first):
@@ -141,7 +137,7 @@ def test_an_ambiguous_file_is_refused_and_the_named_option_decides(data, said, o
         ("b,c\nx,1\n", "no column 'a', only 'b', 'c'"),
         ("a    b\n-----\nx    1\n", "only spaces divide"),
         ("a,b\nZoë,1\n".encode() + "Zoë,2\n".encode("cp1252"), "row 3, column 'a': the encoding"),
-        ("a,b\nZoë,1\n".encode("cp1252") + "Zoë,2\n".encode(), "row 3, column 'a': the encoding"),
+        ("a,b\nZoë,1\n".encode("cp1252") + "Zoë,2\n".encode(), "row 2, column 'a': the encoding"),
         ("a,b\nx,1\n".encode("utf-16")[:-1], "row 2, column 'b': the encoding|is not utf-16"),
         (b"PK\3\4....", "workbook"),
     ],
@@ -150,12 +146,6 @@ def test_a_broken_file_is_refused_with_its_place(data, said):
     with pytest.raises(CsvError, match=said) as caught:
         rows(data, key_column="a")
     assert pickle.loads(pickle.dumps(caught.value)).hint == caught.value.hint
-
-
-def test_a_guessed_encoding_gets_a_note():
-    notes = []
-    rows("a,b\nKöln,1\n".encode("cp1252"), notes)
-    assert "Windows-1252; if 'Köln' is wrong" in notes[0]
 
 
 @pytest.mark.parametrize(
@@ -215,7 +205,7 @@ def test_what_would_be_misread_is_refused(text, options, said):
 @pytest.mark.parametrize(
     ("data", "options", "last", "said"),
     [
-        ("a,b\nx,Tábor\ny,Plzeň\n".encode("cp1250"), {}, "Plzeò", "if 'Plzeò' is wrong"),
+        ("a,b\nx,Tábor\ny,Plzeň\n".encode("cp1250"), {}, "Plzeň", "cp1250; if 'Tábor' or 'Plzeň' is wrong"),
         ('\ufeff"a",b\nx,y\n\ufeff"a",b\n', {}, "y", "repeated header"),
         ("# name,town\nAda,Rome\nBob,Oslo\n", {}, "Oslo", "row 1 is read as the header"),
         ("# host,role\nlocalhost,web\na.example,db\nb.example,db\n", {}, "db", "row 1 is read as the header"),

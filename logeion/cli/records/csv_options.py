@@ -64,7 +64,6 @@ _OPTIONS = (
         "[default: by --subject, else text]",
     ),
     click.option("--separator", metavar="CHAR", callback=parse_separator, help=r"CSV: such as ';' or '\t'."),
-    click.option("--encoding", metavar="NAME", help="CSV: such as cp1250 or shift_jis."),
     click.option("--decimal", type=click.Choice([".", ","]), help="CSV: the decimal mark."),
     click.option("--date-order", type=click.Choice(["dmy", "mdy", "ymd"]), help="CSV: how to read 01/02/2030."),
     click.option(
@@ -102,7 +101,7 @@ def csv_options[F: Callable[..., Any]](command: F) -> F:
     return command
 
 
-def build_reader_options(is_csv: bool, given: dict[str, Any]) -> Options | None:
+def build_reader_options(is_csv: bool, encoding: str | None, given: dict[str, Any]) -> Options | None:
     """The values of these flags as the reader's options; None for other input. Raises a usage error."""
     if not is_csv:
         for parameter in click.get_current_context().command.params:
@@ -116,6 +115,6 @@ def build_reader_options(is_csv: bool, given: dict[str, Any]) -> Options | None:
 
     csv.field_size_limit(ROW_MAX)
     try:
-        return Options(**given)
+        return Options(encoding=encoding, **given)
     except ValueError as cause:
         raise click.UsageError(str(cause)) from None

@@ -7,14 +7,16 @@ from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from logeion.cli.kit.common import format_count
-from logeion.cli.records.lines import Lines, UnreadableError, begins_indented_json, describe_if_not_text
+from logeion.cli.records.lines import Lines, begins_indented_json, describe_if_not_text
 from logeion.cli.records.objects import Objects
-from logeion.cli.records.record_json import Encode, Item, parse_record_line
+from logeion.cli.records.record_json import Encode, Item, is_kcat_line, parse_record_line
 from logeion.schemas.errors import PayloadError
+from logeion.transcoding import UNDECODABLE, Transcoder, UnreadableError
 from logeion.wire.error_base import Portable
 
 JSON_FORM = 'write {"value": "…", "key": "…", "headers": [["name", "value"]], "partition": 0, "timestamp": ms}'
 ONE_A_LINE = "`jq -c .` puts each object on one line, and `jq -c '.[]'` each object of a list"
+NAME_ENCODING = "name the encoding, such as --encoding cp1252, or save the file as UTF-8"
 BY_SCHEMA = "write one JSON value a line that fits the schema, which `logeion schema show SUBJECT` prints"
 
 
@@ -31,7 +33,7 @@ class Form(NamedTuple):
 
     ``key``, ``partition`` and ``headers`` apply to every line.
     ``encode_key`` and ``encode_value`` are for parts that are written as JSON and sent by a schema.
-    With ``empty_is_null``, nothing after the separator makes a tombstone.
+    With ``empty_is_null``, nothing after the separator makes a tombstone. ``encoding`` is that of the files.
     """
 
     json: bool = False
@@ -43,11 +45,17 @@ class Form(NamedTuple):
     headers: Sequence[tuple[str, bytes | None]] = ()
     topic: str = ""
     empty_is_null: bool = False
+    encoding: str | None = None
 
     @property
     def is_plain_lines(self) -> bool:
         """Whether each line is a value as it stands, even an empty line."""
         return not self.json and self.separator is None and self.encode_value is None
+
+    @property
+    def is_all_json(self) -> bool:
+        """Whether whole lines are JSON, and so text. Other lines may have any bytes."""
+        return self.json or (self.separator is None and self.encode_value is not None)
 
 
 class ItemSource(Protocol):
@@ -71,6 +79,8 @@ class Items:
         self._names = names
         self._form = form
         self._file = 0
+        self._guesses: list[str] = []  # the transcoder's notes
+        self._transcoder = self._make_transcoder()
         self._lines = Lines()
         self._objects = Objects()
         self._number = 0  # of the line that was returned last
@@ -87,7 +97,11 @@ class Items:
     @property
     def has_partial_record(self) -> bool:
         """Whether only a part of the last line has been read."""
-        return self._lines.has_partial_line or self._objects.has_partial_object
+        return self._transcoder.has_partial_line or self._lines.has_partial_line or self._objects.has_partial_object
+
+    def count_held_lines(self) -> int:
+        """How many whole lines wait until their encoding is known."""
+        return self._transcoder.count_held_lines()
 
     def parse_chunk(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of the text. An empty part ends the text.
@@ -95,12 +109,14 @@ class Items:
         Raises BadLineError after it has yielded the records before the bad line.
         """
         self._buffer_lines(data)
-        left, form = self._left, self._form
+        left, form, is_damaged = self._left, self._form, self._transcoder.is_damaged
         key, headers, partition = form.key, list(form.headers) or (), form.partition
         read = None if form.is_plain_lines else self._parse_json_line if form.json else self._parse_text_line
         while left:
             self._number += 1
             line = left.pop()
+            if is_damaged and UNDECODABLE in line:
+                raise BadLineError(f"{self.input_location} is not {self._transcoder.encoding}", NAME_ENCODING)
             if read is None:
                 yield tuple.__new__(Item, (line, key, headers, partition, None))  # without a call in Python
             elif line and (item := read(line)) is not None:
@@ -120,9 +136,17 @@ class Items:
         self._left.clear()
         return some
 
+    def _make_transcoder(self) -> Transcoder:
+        form = self._form
+        # Zero bytes that separate keys are no sign of UTF-16.
+        encoding = form.encoding or ("utf-8" if b"\0" in (form.separator or b"") else None)
+        return Transcoder(encoding, (lambda line: not is_kcat_line(line)) if form.is_all_json else None, self._guesses)
+
     def _buffer_lines(self, data: bytes) -> None:
         try:
-            lines = self._lines.feed(data) if data else self._lines.flush()
+            lines = self._lines.feed(self._transcoder.convert(data))
+            if not data:
+                lines += self._lines.flush()
             if lines and self._is_first_line:
                 self._check_first_line(lines[0])
             if self._form.json:
@@ -132,6 +156,9 @@ class Items:
         except UnreadableError as error:
             self._number += 1
             raise BadLineError(f"{self.input_location}: {error}", error.hint) from None
+        name = self._names[self._file]
+        self.notes += (f"{name}: {note}" if name else note for note in self._guesses)
+        self._guesses.clear()
         lines.reverse()
         self._left[:0] = lines
 
@@ -144,13 +171,14 @@ class Items:
 
     def _finish_file(self) -> None:
         lines, name = self._lines, self._names[self._file] or "the text"
-        if lines.encoding is not None:
-            self.notes.append(f"{name} is {lines.encoding}; published as UTF-8: {format_count(self._number, 'line')}")
+        if (encoding := self._transcoder.encoding.upper()).startswith(("UTF-16", "UTF-32")):
+            self.notes.append(f"{name} is {encoding}; published as UTF-8: {format_count(self._number, 'line')}")
         if lines.blank_end and self._number > 1 and self._form.is_plain_lines:
             self.notes.append(f"the last line of {name} is empty: it was published as an empty record")
         if lines.carriage_returns:
             self.notes.append(f"{name} was published as one record: a carriage return alone does not end a line")
         self._lines, self._number, self._is_first_line = Lines(), 0, True
+        self._transcoder = self._make_transcoder()
         self._file += 1
 
     def _parse_text_line(self, line: bytes) -> Item | None:
@@ -206,7 +234,7 @@ class Items:
 def _text_format_hint(line: bytes, cause: str) -> str:
     """The hint for a text that is not one JSON value a line in UTF-8; empty if that does not seem to be the cause."""
     if "UTF-8" in cause.upper():
-        return "convert the text to UTF-8 first; from Windows' usual encoding: iconv -f CP1252 -t UTF-8"
+        return NAME_ENCODING
     if line in (b"{", b"[") or line.startswith(b"[{"):
         return "write each object on one line: `jq -c .` does so for objects, `jq -c '.[]'` for a list of objects"
     if b"\r" in line:

@@ -1,27 +1,14 @@
-"""Splits text into lines that end in LF or CR LF, with or without a byte-order mark. Pure.
-
-Records are bytes, so text without a mark is not changed. UTF-16 and UTF-32 are converted to UTF-8: their line ends are
-different bytes, and consumers could not know the encoding of a single record.
-"""
+"""Splits bytes into lines that end in LF or CR LF. Pure."""
 
 from __future__ import annotations
 
-import codecs
 import re
 
-from logeion.wire.error_base import Portable
+from logeion.transcoding import UnreadableError
 
-# The little-endian mark of UTF-32 begins with that of UTF-16, so UTF-32 comes first.
-MARKS = (
-    (codecs.BOM_UTF32_LE, "UTF-32", "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "UTF-32", "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "UTF-16", "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "UTF-16", "utf-16-be"),
-    (codecs.BOM_UTF8, "UTF-8", None),
-)
 # The longest line. The project's own readers accept no more at once.
 LINE_BYTES_MAX = 256 * 1024 * 1024
-# How many bytes are examined to recognise UTF-16 without a mark.
+# A longer first line is not tested for indented JSON.
 LOOKED_AT = 1024
 # How files begin that have no lines, and what to do with them.
 NOT_TEXT = (
@@ -37,28 +24,16 @@ NOT_TEXT = (
 _OPEN_JSON = re.compile(rb'\s*(?:[\[{][\[{\s]*|(?:\[\s*)?\{\s*"[^"]*"\s*:.*[,\[{]\s*)')
 
 
-class UnreadableError(Portable, ValueError):
-    """The text has another encoding than its mark says, or a line is too long. ``hint`` says how to correct it."""
-
-    def __init__(self, message: str, hint: str) -> None:
-        super().__init__(message)
-        self.hint = hint
-
-
 class Lines:
-    """The lines of one text: call ``feed`` with each piece, then ``flush``. Both raise UnreadableError.
+    """The lines of one text: call ``feed`` with each piece, then ``flush``.
 
-    ``encoding`` is the encoding that was converted to UTF-8 (None: no conversion). ``blank_end`` says whether the last
-    line was empty.
+    ``blank_end`` says whether the last line was empty.
     """
 
     def __init__(self, line_bytes_max: int = LINE_BYTES_MAX) -> None:
-        self.encoding: str | None = None
         self.blank_end: bool = False
         self.carriage_returns: bool = False  # the text is one line with carriage returns inside
         self._max = line_bytes_max
-        self._head: bytes | None = b""  # the first bytes; None once the encoding is known
-        self._decoder: codecs.IncrementalDecoder | None = None
         self._pieces: list[bytes] = []  # of the unfinished line
         self._held = 0
         self._any = False
@@ -66,58 +41,19 @@ class Lines:
     @property
     def has_partial_line(self) -> bool:
         """Whether there is an unfinished line."""
-        return bool(self._pieces or self._head)
-
-    def feed(self, data: bytes) -> list[bytes]:
-        """The lines that ``data`` completes, without their line ends."""
-        if self._head is not None:
-            data = self._head + data
-            if any(len(data) < len(mark) and mark.startswith(data) for mark, _, _ in MARKS):
-                self._head = data
-                return []
-            data = self._detect_encoding(data)
-        return self._split_lines(self._transcode_to_utf8(data) if self._decoder is not None else data)
+        return bool(self._pieces)
 
     def flush(self) -> list[bytes]:
         """The last line, if it has no line end."""
-        head, self._head = self._head, None
-        lines = self._split_lines(self._detect_encoding(head)) if head else []
-        if self._decoder is not None:
-            lines += self._split_lines(self._transcode_to_utf8(b"", final=True))
-        if self._pieces:
-            last = b"".join(self._pieces)
-            self.blank_end = False
-            self.carriage_returns = not self._any and b"\r" in last.rstrip(b"\r")
-            lines.append(last)
-            self._pieces = []
-        return lines
+        if not self._pieces:
+            return []
+        last, self._pieces = b"".join(self._pieces), []
+        self.blank_end = False
+        self.carriage_returns = not self._any and b"\r" in last.rstrip(b"\r")
+        return [last]
 
-    def _detect_encoding(self, data: bytes) -> bytes:
-        """Recognises the encoding. Returns the data without the mark."""
-        self._head = None
-        for mark, name, codec in MARKS:
-            if data.startswith(mark):
-                if codec is not None:
-                    self.encoding = name
-                    self._decoder = codecs.getincrementaldecoder(codec)()
-                return data[len(mark) :]
-        if (kind := _guess_utf16_without_bom(data[:LOOKED_AT])) is not None:
-            raise UnreadableError(
-                f"the text is {kind} without a byte-order mark", f"convert it to UTF-8 first: iconv -f {kind} -t UTF-8"
-            )
-        return data
-
-    def _transcode_to_utf8(self, data: bytes, final: bool = False) -> bytes:
-        assert self._decoder is not None
-        try:
-            return self._decoder.decode(data, final).encode()
-        except UnicodeDecodeError as cause:
-            raise UnreadableError(
-                f"the text begins with the byte-order mark of {self.encoding}, but is not valid: {cause.reason}",
-                "save the text as UTF-8",
-            ) from None
-
-    def _split_lines(self, data: bytes) -> list[bytes]:
+    def feed(self, data: bytes) -> list[bytes]:
+        """The lines that ``data`` completes, without their line ends. Raises UnreadableError."""
         end = data.rfind(b"\n")
         if end < 0:
             self._buffer_partial_line(data)
@@ -139,17 +75,6 @@ class Lines:
         if self._held > self._max:
             raise UnreadableError(f"a line is longer than {self._max // 2**20} MiB", "end the lines with LF or CR LF")
         self._pieces.append(data)
-
-
-def _guess_utf16_without_bom(head: bytes) -> str | None:
-    """UTF-16LE or UTF-16BE if nearly every other byte is zero, as in Latin text."""
-    first, second = head[::2], head[1::2]
-    if len(second) < 4:
-        return None
-    for kind, letters, zeros in (("UTF-16LE", first, second), ("UTF-16BE", second, first)):
-        if zeros.count(0) > 0.8 * len(zeros) and not letters.count(0):
-            return kind
-    return None
 
 
 def describe_if_not_text(first_line: bytes) -> str | None:

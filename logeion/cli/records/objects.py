@@ -6,7 +6,8 @@ from contextlib import suppress
 
 import msgspec
 
-from logeion.cli.records.lines import LINE_BYTES_MAX, UnreadableError
+from logeion.cli.records.lines import LINE_BYTES_MAX
+from logeion.transcoding import UnreadableError
 
 
 class Objects:

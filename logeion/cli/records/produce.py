@@ -50,6 +50,18 @@ def _parse_separator(context: click.Context, option: click.Parameter, text: str 
     return unescape_separator(text)
 
 
+def _check_encoding(context: click.Context, option: click.Parameter, name: str | None) -> str | None:
+    if not name:
+        return None
+    from logeion.transcoding import check_encoding
+
+    try:
+        check_encoding(name)
+    except ValueError as cause:
+        raise click.BadParameter(str(cause)) from None
+    return name
+
+
 def _argument_to_bytes(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
     """The bytes of the argument as they were typed: a key may be no valid text."""
     return None if text is None else os.fsencode(text)
@@ -75,6 +87,10 @@ def _parse_headers(
     help="Each line is a value; json: each object is a record, as consume -o json, kcat -J or rpk write it; "
     "csv: each row becomes a JSON object.",
 )  # fmt: skip
+@click.option(
+    "--encoding", metavar="NAME", callback=_check_encoding,
+    help="The encoding of input without a byte-order mark, such as cp1250 or shift_jis. It is published as UTF-8.",
+)  # fmt: skip
 @click.option("-k", "--key", callback=_argument_to_bytes, help="The key of every record.")
 @click.option(
     "-K",
@@ -95,7 +111,8 @@ def _parse_headers(
 )  # fmt: skip
 @click.option(
     "--tombstone", "tombstones", multiple=True, metavar="KEY",
-    help="Read no input, and publish this key without a value, so that compaction deletes it; may be repeated.",
+    help="Publish this key without a value to each partition that has it, so that compaction deletes it; may be "
+    "repeated. - reads a key from each line of stdin. It reads the whole topic once, unless -p names the partition.",
 )  # fmt: skip
 @click.option("-Z", "--empty-as-null", is_flag=True, help="With -K: a line without a value is a tombstone.")
 @click.option(
@@ -133,6 +150,7 @@ def produce(
     topic: str,
     files: tuple[IO[bytes], ...],
     form: str,
+    encoding: str | None,
     key: bytes | None,
     key_separator: bytes | None,
     headers: list[tuple[str, bytes | None]],
@@ -160,9 +178,9 @@ def produce(
     With --input csv, files are checked first, so that a bad row stops the command before anything is published.
 
     Files may end their lines in LF or CR LF, and begin with a byte-order mark. UTF-16 and UTF-32 with a mark are
-    published as UTF-8. Other bytes are published unchanged. An empty line is an empty record; with -K and with --input
-    json it is skipped. In -K, \\x1f is the byte of that number and \\\\ a backslash. With --subject, the JSON null is a
-    record without a value.
+    published as UTF-8. So are CSV and JSON in another encoding, which is guessed with a note. Other bytes are published
+    unchanged. An empty line is an empty record; with -K and with --input json it is skipped. In -K, \\x1f is the byte
+    of that number and \\\\ a backslash. With --subject, the JSON null is a record without a value.
     """
     from asyncio import CancelledError
 
@@ -185,7 +203,7 @@ def produce(
         raise click.UsageError("--transaction-timeout needs --transaction")
     if transaction and acks != "all":
         raise click.UsageError("--transaction needs --acks all")
-    options = build_reader_options(form == "csv", of_csv)
+    options = build_reader_options(form == "csv", encoding, of_csv)
     if key is not None and of_csv["key_column"] is not None:
         raise click.UsageError("-k and --key-column both give the key: leave one out")
     if key_subject and key is None and key_separator is None and form != "json" and of_csv["key_column"] is None:
@@ -202,11 +220,8 @@ def produce(
     if tombstones:
         sources = [io.BytesIO(_format_tombstone_lines(tombstones, subjects[1]))]
     names = [file.name if files else "" for file in sources]
-    items = _make_parser_factory(
-        Form(form == "json", key_separator, key, partition, headers=headers, topic=topic, empty_is_null=empty_as_null),
-        options,
-        *subjects,
-    )
+    of_lines = Form(form == "json", key_separator, key, partition, headers=headers, topic=topic)
+    items = _make_parser_factory(of_lines._replace(empty_is_null=empty_as_null, encoding=encoding), options, *subjects)
     if dry_run:
         from logeion.cli.records.dry_run import print_preview
 

@@ -32,6 +32,8 @@ LAST_ANSWERS_S = 0.5
 COUNTING_S = 0.3
 # The producer needs several turns of the loop to deliver a batch. So reading yields after this time.
 TURN_S = 0.01
+# A note tells of lines that have waited this long for their encoding, as they may in a slow pipe.
+HELD_S = 2.0
 # The most partitions that the input may give a new topic. A higher number is more likely a mistake.
 GROWN_MAX = 1000
 
@@ -67,6 +69,7 @@ class Publishing:
         self._each = each
         self._total = total_bytes(sources)
         self._said: list[Delivery] = []
+        self._held_timer: asyncio.TimerHandle | None = None
         self._warned = each  # with ``each`` every refused record is reported anyway
 
     def keep_only_files(self, positions: Sequence[int]) -> None:
@@ -107,6 +110,8 @@ class Publishing:
             await producer.close(flush=False, told=True)
             raise
         finally:
+            if self._held_timer is not None:
+                self._held_timer.cancel()
             self.outcome.count_rest_as_unanswered()
 
     async def _publish_input_records(self, producer: Producer, feed: Feed, progress: ProgressBar) -> None:
@@ -140,6 +145,8 @@ class Publishing:
                     self._said.append(Delivery(batch, index, stamp))
             outcome.unsent = 0
             done += len(piece)
+            if self._total is None and self._held_timer is None and self._holds_lines():
+                self._held_timer = asyncio.get_running_loop().call_later(HELD_S, self._on_lines_held_long)
             if self.due_records is not None and (
                 warning := await self.due_records.warning_if_past_retention(topic, now - oldest)
             ):
@@ -158,6 +165,15 @@ class Publishing:
             progress.update(
                 done, f"{outcome.published:,} records {'sent' if producer.transaction_state else 'published'}"
             )
+
+    def _holds_lines(self) -> bool:
+        return isinstance(self.items, Items) and self.items.count_held_lines() > 0
+
+    def _on_lines_held_long(self) -> None:
+        if self._holds_lines():
+            print_err("note: the input is not plain UTF-8, so lines wait for more of it; with --encoding they do not")
+        else:
+            self._held_timer = None
 
     async def _read_next_chunk(self, feed: Feed) -> bytes | None:
         try:
@@ -258,4 +274,4 @@ class Publishing:
             if time.monotonic() > until:
                 self.outcome.more = True
                 break
-        self.outcome.unsent += rest + self.items.has_partial_record
+        self.outcome.unsent += rest + self.items.count_held_lines() + self.items.has_partial_record

@@ -76,14 +76,19 @@ def parse_record_line(
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
     except ValueError:
-        if encode_key or encode_value or text.isascii() or not text.startswith(b'{"topic":') or _KCATS not in text:
+        if encode_key or encode_value or text.isascii() or not is_kcat_line(text):
             raise
-    # kcat writes the bytes of a record as they are, also those that are no UTF-8. Latin-1 has a character for each.
+    # Latin-1 has a character for each byte.
     item = _line_to_item(_decode(text.decode("latin-1").encode()), None, None, topic)
     headers = [
         (name.encode("latin-1").decode(errors="surrogateescape"), _utf8_to_latin1(part)) for name, part in item.headers
     ]
     return item._replace(value=_utf8_to_latin1(item.value), key=_utf8_to_latin1(item.key), headers=headers)
+
+
+def is_kcat_line(text: bytes) -> bool:
+    """Whether kcat wrote this. It writes the bytes of a record as they are, also those that are no UTF-8."""
+    return text.startswith(b'{"topic":') and _KCATS in text
 
 
 def _utf8_to_latin1(part: bytes | None) -> bytes | None:
