@@ -107,13 +107,13 @@ def test_tombstones_reach_the_keys_of_librdkafka(run, broker, client, topic):
     for key in ("ada", "bob", "joe", "eve"):
         producer.produce(topic, "value", key=key)
     assert producer.flush(60) == 0
-    assert "note" not in run(f"produce {topic} --tombstone ada --tombstone bob --partitioner crc32").stderr
+    assert "note" not in run(f"produce {topic} --tombstone ada --tombstone bob").stderr
     run(f"produce {topic} -K : -Z --partitioner crc32", "joe:\neve:new\n")
     last = {(record.partition, record.key): record.value for record in read(client, topic)}
     assert sorted((key, value) for (_, key), value in last.items()) == [
         (b"ada", None), (b"bob", None), (b"eve", b"new"), (b"joe", None),
     ]  # fmt: skip
-    assert "--partitioner crc32" in run(f"produce {topic} --tombstone ada").stderr
+    assert "--tombstone KEY finds" in run(f"produce {topic} -K : -Z", "ada:\n").stderr
     assert "reads no input" in run(f"produce {topic} --tombstone ada -K :", code=2).stderr
 
 

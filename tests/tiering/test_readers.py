@@ -18,6 +18,7 @@ import logeion
 from logeion.wire import errors
 from logeion.wire.records import read_records
 from tests.harness.broker import Broker
+from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 
@@ -117,6 +118,15 @@ def test_a_consumer_reads_both_tiers(client: logeion.Client, level: Any, expecte
     options: Any = {"isolation_level": level, "auto_offset_reset": "earliest", "max_partition_fetch_bytes": size}
     with client.consume("orders", **options) as consumer:
         assert numbers(islice(consumer, len(expected))) == expected
+
+
+def test_a_tombstone_finds_a_key_in_the_remote_tier(node: Broker, client: logeion.Client, wire: WireClient) -> None:
+    client.admin.create_topic("keys", partitions=2, configs=TIERED)
+    with client.producer() as producer:
+        for number in ALL:
+            producer.send("keys", value(number), b"%d" % number, partition=1).result()
+    until(lambda: wire.find("keys", 1, -4).offset > 0, WAIT_S)
+    assert "'0' is in partition 1" in run("produce", "keys", "--tombstone", "0", "-b", node.bootstrap)
 
 
 def test_a_group_in_the_remote_tier_gets_the_age_of_its_segment(node: Broker, client: logeion.Client) -> None:

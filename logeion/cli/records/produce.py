@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import sys
 from functools import partial
@@ -192,7 +191,9 @@ def produce(
         instead = "each object has its own key" if form == "json" else "--key-column names the key"
         raise click.UsageError(f"-K is for lines of text; with --input {form}, {instead}")
     if tombstones and (files or form != "lines" or key is not None or key_separator is not None):
-        raise click.UsageError("--tombstone KEY reads no input: leave out files, --input, -k and -K")
+        raise click.UsageError(
+            "--tombstone KEY reads no input: leave out files, --input, -k and -K; --tombstone - reads keys from stdin"
+        )
     if empty_as_null and key_separator is None:
         raise click.UsageError("-Z is for lines with -K; --tombstone KEY deletes one key")
     if tombstones:
@@ -218,7 +219,12 @@ def produce(
     # A service may run with stdin closed. That counts as empty input.
     sources: Sequence[IO[bytes]] = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
     if tombstones:
-        sources = [io.BytesIO(_format_tombstone_lines(tombstones, subjects[1]))]
+        from logeion.cli.records.tombstones import Tombstones, read_keys
+
+        erasure = Tombstones(read_keys(tombstones, encoding), subjects[1])
+        if partition is None:
+            erasure.find_partitions(topic, bootstrap, timeout_s)
+        sources, encoding = [erasure.as_input(scanned=partition is None)], None
     names = [file.name if files else "" for file in sources]
     of_lines = Form(form == "json", key_separator, key, partition, headers=headers, topic=topic)
     items = _make_parser_factory(of_lines._replace(empty_is_null=empty_as_null, encoding=encoding), options, *subjects)
@@ -236,7 +242,7 @@ def produce(
         sources, fingerprint, rows, largest = prescan_input(sources, reader, joins=transaction)
         once = Once(topic, fingerprint, transaction_timeout) if transaction else None
     # The place of each record is only printed for input that is typed or piped, not for files.
-    each = stdout_is_terminal() and total_bytes(sources) is None and output != "json"
+    each = stdout_is_terminal() and total_bytes(sources) is None and output != "json" and "-" not in tombstones
     publishing = Publishing(topic, sources, names, items, each)
     publishing.names_partitions = form == "json" and partition is None
     outcome = publishing.outcome
@@ -299,28 +305,17 @@ def produce(
                 f"note: {topic} has grown to {publishing.grown_to} partitions, because the records name them. "
                 f"If their source has more, add the others with `{format_cli_command('topic grow', topic, 'N')}`"
             )
-        if publishing.has_tombstone_by_key and partitioner is None and partitions > 1:
+        if publishing.has_tombstone_by_key and not tombstones and partitioner is None and partitions > 1:
             print_err(
                 "note: a tombstone deletes a key only in its own partition, which murmur2 has chosen; "
-                "for keys that confluent-kafka or kcat has written, add --partitioner crc32"
+                "--tombstone KEY finds each partition that has the key, and --tombstone - takes keys from stdin"
             )
         if output == "json":
             published = outcome.published if once is None or once.committed else 0
             print_json({"topic": topic, "records": published, "failed": outcome.failed})
     if output != "json" and not each:
-        print_err(f"{format_count(outcome.published, 'record')} -> {topic}")
+        print_err(f"{format_count(outcome.published, 'tombstone' if tombstones else 'record')} -> {topic}")
     _raise_if_records_failed(outcome)
-
-
-def _format_tombstone_lines(keys: Sequence[str], subject: Subject | None) -> bytes:
-    """The input of ``--input json`` for these tombstones."""
-    import msgspec
-
-    try:
-        exact = [subject.encode(key) if subject else key for key in map(os.fsencode, keys)]
-    except ValueError as cause:
-        raise click.UsageError(f"--tombstone: {cause}") from None
-    return msgspec.json.Encoder().encode_lines([{"key_base64": key} for key in exact])
 
 
 async def _load_value_and_key_subjects(
