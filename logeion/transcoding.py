@@ -69,7 +69,7 @@ class Transcoder:
         self._notes = notes
         self._step: Callable[[bytes, bool], bytes] = self._read_start
         self._held = bytearray()
-        self._decoder = codecs.getincrementaldecoder("utf-8")()
+        self._decoder: codecs.IncrementalDecoder = codecs.getincrementaldecoder("utf-8")()
         self._letters = set(map(chr, range(128)))  # all that the text has had
         self._words: list[str] = []  # each with a new letter, and in no note yet
 
@@ -84,7 +84,7 @@ class Transcoder:
     @property
     def has_partial_line(self) -> bool:
         """Whether a line without an end is held back."""
-        return self._held[-1:] not in (b"", b"\n")
+        return bool(self._held) and not self._held.endswith(b"\n")
 
     def _read_start(self, data: bytes, last: bool) -> bytes:
         self._held += data
