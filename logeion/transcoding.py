@@ -28,6 +28,17 @@ CODE_PAGES = (
 WESTERN = "cp1252"
 LEAD_OVER_WESTERN = 0.003
 WORDS_SHOWN = 8
+# How files begin that have no lines, and what to do with them.
+NOT_TEXT = (
+    (rb"\x1f\x8b\x08", "compressed by gzip", "pipe it through zcat"),
+    (rb"\x28\xb5\x2f\xfd", "compressed by zstd", "pipe it through zstdcat"),
+    (rb"BZh[1-9]1AY", "compressed by bzip2", "pipe it through bzcat"),
+    (rb"\xfd7zXZ\x00", "compressed by xz", "pipe it through xzcat"),
+    (rb"PK\x03\x04", "a zip file or a spreadsheet", "unpack it, or save it as CSV"),
+    (rb"\xd0\xcf\x11\xe0", "a workbook", "save it as CSV"),
+    (rb"PAR1\x15", "a Parquet file", "convert it to JSON lines or CSV"),
+    (rb"Obj\x01", "an Avro file", "convert it to JSON lines or CSV"),
+)
 
 _MARK_UNDECODABLE = "logeion.undecodable"
 codecs.register_error(_MARK_UNDECODABLE, lambda error: ("\udcff", getattr(error, "end", 0)))
@@ -51,6 +62,11 @@ def check_encoding(name: str) -> None:
         b"0000".decode(name, "replace")
     except LookupError, UnicodeError:
         raise ValueError(f"there is no encoding {name!r}; try one like cp1252 or shift_jis") from None
+
+
+def identify_binary_file(start: bytes) -> tuple[str, str] | None:
+    """What the file is and what to do, if its start shows that it has no lines."""
+    return next(((what, advice) for magic, what, advice in NOT_TEXT if re.match(magic, start)), None)
 
 
 class Transcoder:
@@ -90,8 +106,10 @@ class Transcoder:
         self._held += data
         start = bytes(self._held[:START_BYTES])
         is_whole = last or len(start) == START_BYTES
-        if len(start) < 4 and b"\n" not in start and not last:
-            return b""
+        if len(start) < 8 and b"\n" not in start and not last:
+            return b""  # a mark or a signature may be incomplete
+        if self._is_text is not None and (binary := identify_binary_file(start)):
+            raise UnreadableError(f"the file is {binary[0]}", binary[1])
         if (marked := json.detect_encoding(start)) == "utf-8-sig":
             del self._held[: len(codecs.BOM_UTF8)]
             return self._settle("utf-8", last)

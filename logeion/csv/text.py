@@ -10,7 +10,6 @@ from logeion.transcoding import Transcoder, UnreadableError
 
 from .options import CsvError
 
-NOT_TEXT = {b"PK\3\4": "a workbook or a zip file", b"\xd0\xcf\x11\xe0": "a workbook", b"\x1f\x8b": "compressed by gzip"}
 # The most characters of a line, and of a row.
 ROW_MAX = 16 * 1024 * 1024
 # Bytes that could not be decoded stay in the text as these characters, so that the error can name their cell.
@@ -24,7 +23,6 @@ class Text:
     def __init__(self, encoding: str | None, notes: list[str]) -> None:
         self._transcoder = Transcoder(encoding, lambda line: True, notes)
         self._decoder = codecs.getincrementaldecoder("utf-8")("surrogateescape")
-        self._head = b""
         self._unfinished = ""
         self._count = 0
 
@@ -36,11 +34,6 @@ class Text:
     def decode_lines(self, data: bytes) -> list[str]:
         """The lines that ``data`` completes. Empty ``data`` ends the file. Raises CsvError."""
         last = not data
-        if len(self._head) < 4:
-            self._head += data[:4]
-            for start, kind in NOT_TEXT.items():
-                if self._head.startswith(start):
-                    raise CsvError(f"the file is {kind}", "save or unpack it as CSV")
         try:
             text = self._unfinished + self._decoder.decode(self._transcoder.convert(data), last)
         except UnreadableError as cause:

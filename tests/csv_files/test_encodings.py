@@ -1,12 +1,16 @@
 """CSV, JSON and lines in each encoding, however a pipe cuts them. See docs/reference/formats.md#encodings."""
 
+import bz2
+import gzip
 import json
+import lzma
 import random
 import subprocess
 import sys
 import tracemalloc
 
 import pytest
+import zstandard
 
 from logeion.cli.records.items import BadLineError, Form, Items
 from logeion.csv import CsvError, Options, read
@@ -145,6 +149,14 @@ def test_utf_8_that_ends_within_its_only_special_character_is_refused():
 def test_a_line_of_utf_8_in_a_code_page_is_refused(write, load):
     with pytest.raises((CsvError, BadLineError), match=r"(row|line) 9"):
         load([write(WORDS[3][1].split()).encode("cp1250") + write(["Pécs"]).encode()])
+
+
+@FORMS
+@pytest.mark.parametrize("library", [bz2, gzip, lzma, zstandard])
+@pytest.mark.parametrize("size", [1, 1000])
+def test_a_compressed_file_gets_no_guess(write, load, library, size):
+    with pytest.raises((CsvError, BadLineError), match="is compressed by"):
+        load(cut(library.compress(write(["a", "b"]).encode()), size))
 
 
 def test_polish_capitals_that_happen_to_be_utf_8_are_read():

@@ -139,7 +139,8 @@ def test_an_ambiguous_file_is_refused_and_the_named_option_decides(data, said, o
         ("a,b\nZoë,1\n".encode() + "Zoë,2\n".encode("cp1252"), "row 3, column 'a': the encoding"),
         ("a,b\nZoë,1\n".encode("cp1252") + "Zoë,2\n".encode(), "row 2, column 'a': the encoding"),
         ("a,b\nx,1\n".encode("utf-16")[:-1], "row 2, column 'b': the encoding|is not utf-16"),
-        (b"PK\3\4....", "workbook"),
+        (b"PK\3\4....", "spreadsheet"),
+        (b"\xd0\xcf\x11\xe0....", "workbook"),
     ],
 )
 def test_a_broken_file_is_refused_with_its_place(data, said):

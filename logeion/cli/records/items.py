@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from logeion.cli.kit.common import format_count
-from logeion.cli.records.lines import Lines, begins_indented_json, describe_if_not_text
+from logeion.cli.records.lines import Lines, begins_indented_json
 from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Encode, Item, is_kcat_line, parse_record_line
 from logeion.schemas.errors import PayloadError
-from logeion.transcoding import UNDECODABLE, Transcoder, UnreadableError
+from logeion.transcoding import UNDECODABLE, Transcoder, UnreadableError, identify_binary_file
 from logeion.wire.error_base import Portable
 
 JSON_FORM = 'write {"value": "…", "key": "…", "headers": [["name", "value"]], "partition": 0, "timestamp": ms}'
@@ -164,8 +164,8 @@ class Items:
 
     def _check_first_line(self, line: bytes) -> None:
         self._is_first_line, name = False, self._names[self._file] or "the input"
-        if problem := describe_if_not_text(line):
-            self.notes.append(f"{name} {problem}")
+        if binary := identify_binary_file(line):
+            self.notes.append(f"{name} is {binary[0]}, so its lines are no records: {binary[1]}")
         elif self._form.encode_value is None and not self._form.json and begins_indented_json(line):
             self.notes.append(f"{name} looks like indented JSON, but each line is a record of its own; {ONE_A_LINE}")
 

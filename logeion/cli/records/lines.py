@@ -10,16 +10,6 @@ from logeion.transcoding import UnreadableError
 LINE_BYTES_MAX = 256 * 1024 * 1024
 # A longer first line is not tested for indented JSON.
 LOOKED_AT = 1024
-# How files begin that have no lines, and what to do with them.
-NOT_TEXT = (
-    (rb"\x1f\x8b\x08", "compressed by gzip", "pipe it through zcat"),
-    (rb"\x28\xb5\x2f\xfd", "compressed by zstd", "pipe it through zstdcat"),
-    (rb"BZh[1-9]1AY", "compressed by bzip2", "pipe it through bzcat"),
-    (rb"\xfd7zXZ\x00", "compressed by xz", "pipe it through xzcat"),
-    (rb"PK\x03\x04", "a zip file or a spreadsheet", "unpack it, or save it as CSV"),
-    (rb"PAR1\x15", "a Parquet file", "convert it to JSON lines or CSV"),
-    (rb"Obj\x01", "an Avro file", "convert it to JSON lines or CSV"),
-)
 # A line that opens an object or a list, and leaves it open.
 _OPEN_JSON = re.compile(rb'\s*(?:[\[{][\[{\s]*|(?:\[\s*)?\{\s*"[^"]*"\s*:.*[,\[{]\s*)')
 
@@ -75,14 +65,6 @@ class Lines:
         if self._held > self._max:
             raise UnreadableError(f"a line is longer than {self._max // 2**20} MiB", "end the lines with LF or CR LF")
         self._pieces.append(data)
-
-
-def describe_if_not_text(first_line: bytes) -> str | None:
-    """What the file is and what to do, if its first line shows that it has no lines."""
-    for magic, what, advice in NOT_TEXT:
-        if re.match(magic, first_line):
-            return f"is {what}, so its lines are no records: {advice}"
-    return None
 
 
 def begins_indented_json(first_line: bytes) -> bool:
