@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import sys
 from functools import partial
@@ -51,6 +50,18 @@ def _parse_separator(context: click.Context, option: click.Parameter, text: str 
     return unescape_separator(text)
 
 
+def _check_encoding(context: click.Context, option: click.Parameter, name: str | None) -> str | None:
+    if not name:
+        return None
+    from logeion.transcoding import check_encoding
+
+    try:
+        check_encoding(name)
+    except ValueError as cause:
+        raise click.BadParameter(str(cause)) from None
+    return name
+
+
 def _argument_to_bytes(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
     """The bytes of the argument as they were typed: a key may be no valid text."""
     return None if text is None else os.fsencode(text)
@@ -76,6 +87,10 @@ def _parse_headers(
     help="Each line is a value; json: each object is a record, as consume -o json, kcat -J or rpk write it; "
     "csv: each row becomes a JSON object.",
 )  # fmt: skip
+@click.option(
+    "--encoding", metavar="NAME", callback=_check_encoding,
+    help="The encoding of input without a byte-order mark, such as cp1250 or shift_jis. It is published as UTF-8.",
+)  # fmt: skip
 @click.option("-k", "--key", callback=_argument_to_bytes, help="The key of every record.")
 @click.option(
     "-K",
@@ -96,7 +111,8 @@ def _parse_headers(
 )  # fmt: skip
 @click.option(
     "--tombstone", "tombstones", multiple=True, metavar="KEY",
-    help="Read no input, and publish this key without a value, so that compaction deletes it; may be repeated.",
+    help="Publish this key without a value to each partition that has it, so that compaction deletes it; may be "
+    "repeated. - reads a key from each line of stdin. It reads the whole topic once, unless -p names the partition.",
 )  # fmt: skip
 @click.option("-Z", "--empty-as-null", is_flag=True, help="With -K: a line without a value is a tombstone.")
 @click.option(
@@ -134,6 +150,7 @@ def produce(
     topic: str,
     files: tuple[IO[bytes], ...],
     form: str,
+    encoding: str | None,
     key: bytes | None,
     key_separator: bytes | None,
     headers: list[tuple[str, bytes | None]],
@@ -161,9 +178,9 @@ def produce(
     With --input csv, files are checked first, so that a bad row stops the command before anything is published.
 
     Files may end their lines in LF or CR LF, and begin with a byte-order mark. UTF-16 and UTF-32 with a mark are
-    published as UTF-8. Other bytes are published unchanged. An empty line is an empty record; with -K and with --input
-    json it is skipped. In -K, \\x1f is the byte of that number and \\\\ a backslash. With --subject, the JSON null is a
-    record without a value.
+    published as UTF-8. So are CSV and JSON in another encoding, which is guessed with a note. Other bytes are published
+    unchanged. An empty line is an empty record; with -K and with --input json it is skipped. In -K, \\x1f is the byte
+    of that number and \\\\ a backslash. With --subject, the JSON null is a record without a value.
     """
     from asyncio import CancelledError
 
@@ -175,7 +192,9 @@ def produce(
         instead = "each object has its own key" if form == "json" else "--key-column names the key"
         raise click.UsageError(f"-K is for lines of text; with --input {form}, {instead}")
     if tombstones and (files or form != "lines" or key is not None or key_separator is not None):
-        raise click.UsageError("--tombstone KEY reads no input: leave out files, --input, -k and -K")
+        raise click.UsageError(
+            "--tombstone KEY reads no input: leave out files, --input, -k and -K; --tombstone - reads keys from stdin"
+        )
     if empty_as_null and key_separator is None:
         raise click.UsageError("-Z is for lines with -K; --tombstone KEY deletes one key")
     if tombstones:
@@ -186,7 +205,7 @@ def produce(
         raise click.UsageError("--transaction-timeout needs --transaction")
     if transaction and acks != "all":
         raise click.UsageError("--transaction needs --acks all")
-    options = build_reader_options(form == "csv", of_csv)
+    options = build_reader_options(form == "csv", encoding, of_csv)
     if key is not None and of_csv["key_column"] is not None:
         raise click.UsageError("-k and --key-column both give the key: leave one out")
     if key_subject and key is None and key_separator is None and form != "json" and of_csv["key_column"] is None:
@@ -201,13 +220,15 @@ def produce(
     # A service may run with stdin closed. That counts as empty input.
     sources: Sequence[IO[bytes]] = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
     if tombstones:
-        sources = [io.BytesIO(_format_tombstone_lines(tombstones, subjects[1]))]
+        from logeion.cli.records.tombstones import Tombstones, read_keys
+
+        erasure = Tombstones(read_keys(tombstones, encoding), subjects[1])
+        if partition is None:
+            erasure.find_partitions(topic, bootstrap, timeout_s)
+        sources, encoding = [erasure.as_input(scanned=partition is None)], None
     names = [file.name if files else "" for file in sources]
-    items = _make_parser_factory(
-        Form(form == "json", key_separator, key, partition, headers=headers, topic=topic, empty_is_null=empty_as_null),
-        options,
-        *subjects,
-    )
+    of_lines = Form(form == "json", key_separator, key, partition, headers=headers, topic=topic)
+    items = _make_parser_factory(of_lines._replace(empty_is_null=empty_as_null, encoding=encoding), options, *subjects)
     if dry_run:
         from logeion.cli.records.dry_run import print_preview
 
@@ -222,7 +243,7 @@ def produce(
         sources, fingerprint, rows, largest = prescan_input(sources, reader, joins=transaction)
         once = Once(topic, fingerprint, round(transaction_timeout or 0) or None) if transaction else None
     # The place of each record is only printed for input that is typed or piped, not for files.
-    each = stdout_is_terminal() and total_bytes(sources) is None and output != "json"
+    each = stdout_is_terminal() and total_bytes(sources) is None and output != "json" and "-" not in tombstones
     publishing = Publishing(topic, sources, names, items, each)
     publishing.names_partitions = form == "json" and partition is None
     outcome = publishing.outcome
@@ -285,28 +306,17 @@ def produce(
                 f"note: {topic} has grown to {publishing.grown_to} partitions, because the records name them. "
                 f"If their source has more, add the others with `{format_cli_command('topic grow', topic, 'N')}`"
             )
-        if publishing.has_tombstone_by_key and partitioner is None and partitions > 1:
+        if publishing.has_tombstone_by_key and not tombstones and partitioner is None and partitions > 1:
             print_err(
                 "note: a tombstone deletes a key only in its own partition, which murmur2 has chosen; "
-                "for keys that confluent-kafka or kcat has written, add --partitioner crc32"
+                "--tombstone KEY finds each partition that has the key, and --tombstone - takes keys from stdin"
             )
         if output == "json":
             published = outcome.published if once is None or once.committed else 0
             print_json({"topic": topic, "records": published, "failed": outcome.failed})
     if output != "json" and not each:
-        print_err(f"{format_count(outcome.published, 'record')} -> {topic}")
+        print_err(f"{format_count(outcome.published, 'tombstone' if tombstones else 'record')} -> {topic}")
     _raise_if_records_failed(outcome)
-
-
-def _format_tombstone_lines(keys: Sequence[str], subject: Subject | None) -> bytes:
-    """The input of ``--input json`` for these tombstones."""
-    import msgspec
-
-    try:
-        exact = [subject.encode(key) if subject else key for key in map(os.fsencode, keys)]
-    except ValueError as cause:
-        raise click.UsageError(f"--tombstone: {cause}") from None
-    return msgspec.json.Encoder().encode_lines([{"key_base64": key} for key in exact])
 
 
 async def _load_value_and_key_subjects(
