@@ -284,6 +284,20 @@ def test_a_copy_that_has_ended_early_still_gives_the_target_its_settings(here, r
     assert records(here, f"{source}-2")[0].timestamp == records(here, source)[0].timestamp
 
 
+def test_a_new_target_has_its_codec_and_the_users_rules_for_records_from_the_start(here, run):
+    source = new_topic(here, 1, configs={"compression.type": "zstd"})
+    with logeion.connect(here) as client, client.producer(raise_on_failure=True) as producer:
+        producer.send(source, b"without a key")
+    validated = "topic", "copy", source, f"{source}-2", "-c", "confluent.value.schema.validation=true"
+    assert "names no schema" in run(*validated, code=1)[1]
+    compacted = "topic", "copy", source, (target := f"{source}-3"), "-c", "cleanup.policy=compact"
+    assert "no record without a key" in run(*compacted, code=1)[1]
+    assert own_settings(here, target)["compression.type"] == "zstd"
+    run("topic", "config", target, "--set", "cleanup.policy=delete")
+    assert run(*compacted)[0] == f"1 record -> {target}\n"
+    assert own_settings(here, target) == {"cleanup.policy": "delete", "compression.type": "zstd"}
+
+
 def test_it_asks_before_an_existing_target_replaces_the_times(here, run):
     source, target = new_topic(here, 1, 3), new_topic(here, 1, configs={"message.timestamp.type": "LogAppendTime"})
     assert "lose their timestamps" in run("topic", "copy", source, target, code=2)[1]
@@ -346,5 +360,6 @@ def test_another_cluster_gets_only_schema_ids_that_mean_the_same_there(here, the
         assert "schema 3, which the target's registry lacks" in copy(headers=[(KEY_HEADER, lacking)], code=1)
         assert f"schema {guid}" in copy(headers=[(VALUE_HEADER, encode_schema_prefix(guid))], code=1)
         assert "no registry of the target is known" in copy(value=same + b"\2", to=there, code=1)
+        copy(key=unknown + b"binary", to=there, code=0)
         (tmp_path / "shared.properties").write_text(f"schema.registry.url={ours}\n")
         copy("--target-profile", tmp_path / "shared.properties", value=other + b"\2", code=0)

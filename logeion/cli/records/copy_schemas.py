@@ -49,17 +49,23 @@ class SchemaCheck:
                     put_with_eviction(self._passed, schema_id, True)
 
     async def _compare_schemas(self, schema_id: int | str, what: str) -> None:
-        ours, theirs = [await self._fetch_schema(side, schema_id, what) for side in self._registries]
+        ours = await self._fetch_schema("source", schema_id, what)
+        # Bytes that name no schema of the source need no registry in the target.
+        theirs = await self._fetch_schema("target", schema_id, what, needs_registry=ours is not None)
         if ours is not None and theirs is None:
             raise CliError(f"{what}, which the target's registry lacks", f"{_OTHER_IDS}; {_UNCHECKED}")
         if theirs is not None and (ours is None or not _is_same_schema(ours, theirs)):
             raise CliError(f"{what}, which is another schema in the target's registry", f"{_OTHER_IDS}; {_UNCHECKED}")
 
-    async def _fetch_schema(self, side: str, schema_id: int | str, what: str) -> SchemaDefinition | None:
+    async def _fetch_schema(
+        self, side: str, schema_id: int | str, what: str, *, needs_registry: bool = True
+    ) -> SchemaDefinition | None:
         registry = self._registries[side]
         try:
             return await registry.resolve_references(await registry.fetch_schema(schema_id))
         except NoRegistryError:
+            if not needs_registry:
+                return None
             option = "--registry URL" if side == "source" else "schema.registry.url in --target-profile"
             raise CliError(
                 f"{what}, but no registry of the {side} is known", f"name it by {option}; {_UNCHECKED}"

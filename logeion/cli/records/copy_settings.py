@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
-from logeion.cli.backups.filling import FILLING
+from logeion.cli.backups.filling import FILLING, is_being_filled
 from logeion.cli.kit.common import format_count
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin, ConfigValue
@@ -19,7 +19,7 @@ from logeion.errors import (
     TopicAuthorizationFailedError,
     UnknownTopicOrPartitionError,
 )
-from logeion.log.config import is_true
+from logeion.log.config import VALIDATION_CONFIGS, is_true
 from logeion.wire.copies import MARK, SOURCE_ID
 
 # The values that the lenient settings get at the end. None stands for the cluster's default.
@@ -34,6 +34,8 @@ _KEEP_RECORDS = {"cleanup.policy", "retention.ms", "retention.bytes", MESSAGE_BY
 _OF_TIME = (TIME_TYPE, "message.timestamp.before.max.ms")
 # Kafka before 4.0 has this limit of age, and no lenient value replaces it.
 _OLD_AGE_LIMIT = "message.timestamp.difference.max.ms"
+# These settings judge a record only when it is written. Set later, compaction would delete records without a key.
+_OF_CONTENT = {"cleanup.policy", *VALIDATION_CONFIGS}
 _REFUSALS = InvalidConfigError, PolicyViolationError
 
 
@@ -70,6 +72,17 @@ async def choose_settings(cluster: Cluster, name: str, own: Mapping[str, str], *
     return settings
 
 
+def choose_lenient_settings(own: Mapping[str, str]) -> dict[str, str]:
+    """The target has its codec from the start, and the rules for its content that are the user's ``own``."""
+    firm = {"compression.type", *_OF_CONTENT.intersection(own)}
+    return {key: value for key, value in FILLING.items() if key not in firm}
+
+
+def is_left_lenient(settings: Mapping[str, str], own: Mapping[str, str]) -> bool:
+    """Whether a topic with these settings is as ``create_lenient_topic`` has made it."""
+    return is_being_filled({key: settings[key] for key in choose_lenient_settings(own) if key in settings})
+
+
 async def create_lenient_topic(
     cluster: Cluster, name: str, partitions: int, replicas: int, copied: Mapping[str, str], own: Mapping[str, str]
 ) -> Due:
@@ -84,7 +97,7 @@ async def create_lenient_topic(
     final = {**await _find_accepted(copied, lambda some: create({**some, **own}), _warn_of_refusal), **own}
     # A user who could not change them later gets only the lenient settings that keep the timestamps.
     may_alter = await _may_alter_settings(admin, name)
-    wanted = FILLING if may_alter else {key: FILLING[key] for key in _OF_TIME if key not in own}
+    wanted = choose_lenient_settings(own) if may_alter else {key: FILLING[key] for key in _OF_TIME if key not in own}
     lenient = await _find_accepted(wanted, lambda some: create(final | some), lambda *_: None)
     await create(final | lenient, validate_only=False)
     print_err(f"created topic {name} with {format_count(partitions, 'partition')}")

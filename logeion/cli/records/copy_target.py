@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from logeion.cli.backups.filling import FILLING, is_being_filled
 from logeion.cli.kit.common import USAGE, CliError
 from logeion.cli.kit.names import require_topic
 from logeion.cli.kit.terminal import print_err
-from logeion.cli.records.copy_settings import Due, choose_settings, create_lenient_topic, fetch_settings
+from logeion.cli.records.copy_settings import (
+    Due,
+    choose_lenient_settings,
+    choose_settings,
+    create_lenient_topic,
+    fetch_settings,
+    is_left_lenient,
+)
 from logeion.cli.records.selected import assign_wanted_ranges
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.admin.admin import Admin
@@ -65,10 +71,10 @@ async def open_source_and_target(
         due = await create_lenient_topic(other, target, len(info.partitions), replicas, copied, own)
     found = await other.retrying(lambda: other.topic(target, fresh=True), what=f"metadata of {target!r}")
     settings = await _fetch_values(other, target)
-    if due is None and is_being_filled(settings):
+    if due is None and is_left_lenient(settings, own):
         # The run that has created it may have ended before its first receipt.
         final = await choose_settings(cluster, name, own, is_near=here == there) | own
-        due = {key: final.get(key) for key in FILLING if key in settings}
+        due = {key: final.get(key) for key in choose_lenient_settings(own) if key in settings}
     elif due is None and (own or replicas):
         print_err(f"note: {target} exists, so -c and -r have no effect")
     source = Side(cluster, here, info, await _fetch_values(cluster, name))

@@ -194,8 +194,7 @@ class Copy:
             "lets it begin again"
         )
         if self._new is not None:
-            own = {key: value for key, value in self._new.own.items() if key in self._new.due}
-            earlier.due = self._new.due | earlier.due | own
+            earlier.due |= {key: value for key, value in self._new.own.items() if key in earlier.due}
         self._progress, wanted = earlier, self._wanted
         since, until, end = earlier.times
         self._wanted = wanted._replace(
