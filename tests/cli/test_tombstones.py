@@ -138,6 +138,14 @@ def test_text_finds_a_key_whose_schema_is_a_string(shop):
     assert "null is no key" in shop.erase("null", more=["--key-subject", f"{shop.topic}-key"], code=USAGE)
 
 
+def test_keys_that_cannot_be_decoded_are_not_reported_as_missing(shop):
+    shop.write(b"\0\0\1\0\0\6ada", 1), shop.write((42).to_bytes(8), 2), shop.write(b"bob", 0)
+    said = shop.erase("ada", "42", "bob", code=1)
+    assert "'ada', '42' may be among" in said and "--registry" in said and shop.tombstones() == []
+    shop.erase("bob")
+    assert shop.tombstones() == [(0, b"bob")]
+
+
 def test_a_user_who_may_only_write_publishes_nothing_and_is_told_of_the_partition_option():
     with secured_broker() as node, logeion.connect(**node.admin) as client:
         erase = ("produce", "t", "--tombstone", "ada", *profile(node, node.user("ada")))

@@ -75,6 +75,7 @@ class Tombstones:
         self._places: dict[bytes, set[Place]] = {}  # by typed key
         self._offsets: dict[Place, int] = {}  # of the last value, or -1 if there are only tombstones
         self._decoding: Decoding | None = None
+        self._reads_schemas = subject is not None  # whether a registry has explained any key
 
     def find_partitions(self, topic: str, bootstrap: str, timeout_s: float) -> None:
         """Reads the whole topic once, and says where the keys are. Raises CliError."""
@@ -90,7 +91,15 @@ class Tombstones:
 
         if self._stored:
             run_with_cluster_client(bootstrap, timeout_s, scan_topic)
-        self._print_places()
+        missing = [key for key in self._stored if key not in self._places]
+        if missing and self._decoding is not None and not self._reads_schemas:
+            raise CliError(
+                f"{_show_some(missing)} may be among the keys of {topic} that are binary, or name a schema that cannot "
+                "be read; nothing is published",
+                "name the schemas' registry by --registry URL, or leave out what is not found; for a binary key, give "
+                "key_base64 and partition to --input json",
+            )
+        self._print_places(missing)
 
     def as_input(self, *, scanned: bool) -> io.BytesIO:
         """The tombstones as ``--input json`` reads them.
@@ -142,8 +151,10 @@ class Tombstones:
             hint = f"the keys name a schema, so try again when the registry is back; {SKIP_SCAN}"
             raise CliError(f"{error.message}; nothing is published", hint, error.exit_code) from error
         for record, shown in zip(framed, decoded, strict=True):
-            if isinstance(shown, Decoded) and (keys := self._by_json.get(_normalize_json(shown.parts["key"][1]))):
-                self._on_key_found(keys, tp, record)
+            if isinstance(shown, Decoded):
+                self._reads_schemas = True
+                if keys := self._by_json.get(_normalize_json(shown.parts["key"][1])):
+                    self._on_key_found(keys, tp, record)
 
     def _on_key_found(self, keys: list[bytes], tp: TopicPartition, record: Record) -> None:
         place = Place(tp.partition, record.key or b"", _schema_header(record))
@@ -151,17 +162,16 @@ class Tombstones:
         for key in keys:
             self._places.setdefault(key, set()).add(place)
 
-    def _print_places(self) -> None:
+    def _print_places(self, missing: Sequence[bytes]) -> None:
         found = [key for key in self._stored if key in self._places]
         for key in found[:NAMED_MAX]:
             numbers = sorted({place.partition for place in self._places[key]})
             print_err(f"{_show(key)} is in partition{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))}")
         if len(found) > NAMED_MAX:
             print_err(f"{format_count(len(found) - NAMED_MAX, 'other key')} found too")
-        if missing := [key for key in self._stored if key not in self._places]:
-            more = f" and {len(missing) - NAMED_MAX:,} more" * (len(missing) > NAMED_MAX)
+        if missing:
             print_err(
-                f"note: no partition has {', '.join(map(_show, missing[:NAMED_MAX]))}{more}; "
+                f"note: no partition has {_show_some(missing)}; "
                 "such a key gets one tombstone where the partitioner puts it, for readers that still have it"
             )
 
@@ -193,6 +203,10 @@ def _normalize_json(text: str) -> str:
 
 def _schema_header(record: Record) -> bytes | None:
     return dict(record.headers).get(KEY_HEADER)
+
+
+def _show_some(keys: Sequence[bytes]) -> str:
+    return ", ".join(map(_show, keys[:NAMED_MAX])) + f" and {len(keys) - NAMED_MAX:,} more" * (len(keys) > NAMED_MAX)
 
 
 def _show(key: bytes) -> str:
