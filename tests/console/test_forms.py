@@ -238,8 +238,8 @@ ACTS = {
     ),
     "crc32": Act(
         Shop.topic, TOPIC, "Publish",
-        {"Key": "ada", "Place the key as confluent-kafka and kcat do (crc32)": True, "No value (a tombstone)": True},
-        Shop.added, [(0, b"ada", None, [])],
+        {"Key": "ada", "Place the key as confluent-kafka and kcat do (crc32)": True, "Value": "x"},
+        Shop.added, [(0, b"ada", b"x", [])],
     ),
     "resend": Act(
         Shop.topic, "record?topic=NAME&partition=0&offset=1", "Send again", {},
@@ -343,6 +343,23 @@ def test_an_act_needs_its_right_and_its_command_does_the_same(
     shop.run(command + (" --yes" if case in ("trim", "reset", "redrive") else ""), tmp_path, PASSWORD)
     is_done(name)
     expect(editor.locator("body script, main img, dialog img")).to_have_count(0)
+
+
+def test_a_tombstone_needs_its_partition_and_the_command_finds_that(shop: Shop, editor: Page, tmp_path: Path) -> None:
+    shop.topic(name := "shop-erased")
+    for partition in (0, 1):
+        shop.broker.produce(name, b"value", b"ada", partition=partition)
+    before = shop.added(name)
+    visit(editor, f"topic?name={name}")
+    click(editor, "Publish")
+    fill(editor, {"Key": "ada", "No value (a tombstone)": True})
+    submit(editor)
+    expect(editor.locator("dialog [role=alert]")).to_contain_text("Name the partition that has the key")
+    command = shown_command(editor)
+    click(editor, "Cancel")
+    assert shop.added(name) == before
+    shop.run(command, tmp_path, PASSWORD)
+    assert [row for row in shop.added(name) if row not in before] == [(0, b"ada", None, []), (1, b"ada", None, [])]
 
 
 def test_only_a_reader_of_the_letters_sees_their_reasons_and_a_harmful_redrive_needs_force(

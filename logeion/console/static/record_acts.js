@@ -38,6 +38,9 @@ export async function publish(topic) {
   const [ofKey, ofValue] = await Promise.all(["key", "value"].map((part) => subjectOf(topic.name, part)));
   const hasRegistry = ofValue !== undefined;
   const encodesValue = ({ raw, tombstone }) => hasRegistry && !raw && !tombstone;
+  // No partitioner tells where a key is stored: clients differ, and topics grow.
+  const mayMissKey = ({ tombstone, key, partition }) =>
+    tombstone && key !== "" && partition === undefined && topic.partitions > 1;
   const recordOf = ({ key, value = null, headers, partition }) =>
     ({ key: key || null, value, headers: headersOf(headers), partition });
   const explained = (part, found) =>
@@ -47,6 +50,10 @@ export async function publish(topic) {
     const record = recordOf(values);
     const encoded = (part) =>
       !values.raw && record[part] !== null && record.headers.every(([name]) => name !== `__${part}_schema_id`);
+    if (mayMissKey(values)) {
+      const options = { "--tombstone": record.key, "--key-subject": encoded("key") && ofKey?.subject };
+      return (record.key === "-" ? piped("-") : "") + logeion("produce", [topic.name], options);
+    }
     return produceCommand(logeion, topic.name, record, {
       "--key-subject": encoded("key") && ofKey?.subject,
       "--subject": encoded("value") && (values.subject || ofValue?.subject),
@@ -55,6 +62,9 @@ export async function publish(topic) {
     });
   }
   async function send({ raw, subject, message, crc32, ...values }) {
+    if (mayMissKey(values)) {
+      throw new Error("name the partition that has the key, or run the command below, which finds each such partition");
+    }
     const encoding = { raw, subject: subject || undefined, message: message || undefined };
     const place = { topic: topic.name, partitioner: crc32 ? "crc32" : undefined };
     return published(await post("record/publish", { ...place, ...recordOf(values), ...encoding }));
@@ -66,10 +76,13 @@ export async function publish(topic) {
       { name: "key", placeholder: "none", half: true },
       partitionField(topic, "by key"),
       {
-        name: "crc32", label: "Place the key as confluent-kafka and kcat do (crc32)", type: "checkbox",
-        when: ({ key, partition }) => key !== "" && partition === undefined,
+        name: "tombstone", label: "No value (a tombstone)", type: "checkbox",
+        hint: "It erases exactly this key, and only in the partition that you name.",
       },
-      { name: "tombstone", label: "No value (a tombstone)", type: "checkbox" },
+      {
+        name: "crc32", label: "Place the key as confluent-kafka and kcat do (crc32)", type: "checkbox",
+        when: ({ key, partition, tombstone }) => key !== "" && partition === undefined && !tombstone,
+      },
       { name: "value", type: "lines", rows: 5, when: ({ tombstone }) => !tombstone },
       { name: "raw", label: "Raw: send as typed, without a schema", type: "checkbox", when: () => hasRegistry },
       { name: "subject", placeholder: ofValue?.subject ?? "none", half: true, when: encodesValue },
