@@ -259,9 +259,12 @@ def test_a_payload_that_passes_the_check_is_one_that_googles_library_reads() -> 
 @cache
 def order_with_each_kind_of_field() -> Schema:
     return proto(
-        'import "google/protobuf/timestamp.proto"; enum Kind { A = 0; B = 1; } '
+        'import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto"; '
+        'import "google/protobuf/any.proto"; import "google/protobuf/struct.proto"; enum Kind { A = 0; B = 1; } '
         "message Order { Customer customer = 1; repeated Customer others = 2; map<int32, Customer> by_id = 3; "
-        "Kind kind = 4; bytes photo = 5; google.protobuf.Timestamp paid_at = 6; repeated double sums = 7; } "
+        "Kind kind = 4; bytes photo = 5; google.protobuf.Timestamp paid_at = 6; repeated double sums = 7; "
+        "google.protobuf.BytesValue logo = 8; google.protobuf.Any extra = 9; "
+        "repeated google.protobuf.Value notes = 10; } "
         "message Customer { int64 id = 1; string name = 2; }"
     )
 
@@ -279,12 +282,20 @@ def order_with_each_kind_of_field() -> Schema:
         ({"kind": []}, "field kind: [] is none of A, B"),
         ({"photo": "!!"}, 'field photo: "!!" is no text in base64'),
         ({"paid_at": 5}, "field paid_at: 5 is no Timestamp"),
+        ({"logo": "é"}, 'field logo: "é" is no text in base64'),
+        ({"extra": []}, "field extra: [] is no Any"),
+        ({"notes": None}, "field notes: null is no list"),
     ],
 )
 def test_json_that_does_not_fit_is_refused_with_its_field(value: object, said: str) -> None:
     with pytest.raises(PayloadError) as refused:
         order_with_each_kind_of_field().encode(value)
     assert str(refused.value) == said
+
+
+def test_a_well_known_type_that_is_the_schema_itself_keeps_its_json() -> None:
+    schema = proto("package google.protobuf; message Timestamp { int64 seconds = 1; int32 nanos = 2; }")
+    assert schema.decode(schema.encode("2026-01-01T00:00:00Z")) == "2026-01-01T00:00:00Z"
 
 
 def test_any_json_is_encoded_or_refused_with_a_field() -> None:

@@ -19,17 +19,20 @@ from google.protobuf.message import DecodeError, EncodeError
 from ..errors import PayloadError, format_json_preview, shorten_text
 
 # What Google's library raises for a descriptor, or for a value, that it cannot take.
-REFUSED = (json_format.Error, DecodeError, EncodeError, TypeError, ValueError, LookupError, OverflowError)
+REFUSED = (
+    json_format.Error, DecodeError, EncodeError, TypeError, ValueError, LookupError, OverflowError, AttributeError,
+)  # fmt: skip
 _BASE64 = re.compile(r"[A-Za-z0-9+/_\s-]*(=\s*)*")
-# JSON writes these messages as texts, numbers, lists, or objects with other fields.
 _OWN_FORMS = frozenset(
-    f"google/protobuf/{name}.proto" for name in ("any", "duration", "field_mask", "struct", "timestamp", "wrappers")
+    f"google.protobuf.{name}" for name in ("Any", "Duration", "FieldMask", "ListValue", "Struct", "Timestamp", "Value")
 )
 
 
 def check_json_value(value: Any, message: Any) -> None:
     """Raises PayloadError for what the library would take wrongly. ``message`` is its description of the value."""
-    if message.file.name in _OWN_FORMS:
+    if _has_own_form(message):
+        if message.name == "BytesValue":
+            _check_base64(value, message.fields[0])
         return
     if not isinstance(value, dict):
         raise PayloadError(f"{format_json_preview(value)} is no message; write an object with its fields")
@@ -39,16 +42,29 @@ def check_json_value(value: Any, message: Any) -> None:
                 try:
                     if (inner := _item_field(field).message_type) is not None:
                         check_json_value(item, inner)
-                    elif isinstance(item, str) and not _BASE64.fullmatch(item):
-                        raise PayloadError(_describe_misfit(item, _item_field(field)))
+                    else:
+                        _check_base64(item, _item_field(field))
                 except PayloadError as error:
                     raise _at(steps, error) from None
+
+
+def _check_base64(value: Any, field: Any) -> None:
+    if isinstance(value, str) and not _BASE64.fullmatch(value):
+        raise PayloadError(_describe_misfit(value, field))
+
+
+def _has_own_form(message: Any) -> bool:
+    """Whether JSON has this message as a text, a number, a list, or an object with other fields.
+
+    The library knows the wrappers by their file, and the others by their names. Those may be a subject's own schema.
+    """
+    return message.full_name in _OWN_FORMS or message.file.name == "google/protobuf/wrappers.proto"
 
 
 def explain_refusal(value: Any, kind: Any, types: Any, cause: Exception) -> PayloadError:
     """The error for a value that the library has refused as a message of the class ``kind``."""
     found = None
-    if not isinstance(cause, RecursionError) and kind.DESCRIPTOR.file.name not in _OWN_FORMS:
+    if not isinstance(cause, RecursionError) and not _has_own_form(kind.DESCRIPTOR):
         with suppress(RecursionError):
             found = _find_misfit(value, kind.DESCRIPTOR, types)
     return found or PayloadError(shorten_text(" ".join(str(cause).split()), 300))
@@ -77,10 +93,10 @@ def _find_misfit(value: dict[str, Any], message: Any, types: Any) -> PayloadErro
             if _is_map(field) and refusal(name, {"1": item}) == "":
                 key = field.message_type.fields_by_name["key"]
                 return _at([name], PayloadError(f"the key {_describe_misfit(steps[-1], key)}"))
-            if inner is not None and inner.file.name not in _OWN_FORMS and isinstance(item, dict):
+            if inner is not None and not _has_own_form(inner) and isinstance(item, dict):
                 found = _find_misfit(item, inner, types)
                 return found and _at(steps, found)
-            if inner is not None and inner.name == "Any":
+            if inner is not None and inner.name == "Any" and isinstance(item, dict):
                 return _at(steps, PayloadError(shorten_text(" ".join(words.split()), 300)))
             return _at(steps, PayloadError(_describe_misfit(item, _item_field(field))))
     return None
