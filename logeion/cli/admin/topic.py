@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 # How long `ls` and `describe` wait for the offsets of one leader, in seconds. Then the table is shown without them.
 OFFSETS_S = 5.0
+# The protocol has 32 bits for the number of partitions.
+PARTITIONS = click.IntRange(1, 2**31 - 1)
 # The further columns of a tiered topic, by their names in JSON.
 TIER_COLUMNS = {
     "local_start": "local start",
@@ -65,13 +67,11 @@ topic.add_command(trim)
 
 @topic.command()
 @click.argument("names", nargs=-1, required=True, metavar="NAME…")
-@click.option(
-    "-p", "--partitions", type=click.IntRange(min=1), help="The number of partitions.  [default: the broker's]"
-)
+@click.option("-p", "--partitions", type=PARTITIONS, help="The number of partitions.  [default: the broker's]")
 @click.option(
     "-r",
     "--replication-factor",
-    type=click.IntRange(min=1),
+    type=click.IntRange(1, 32767),
     help="The replicas of each partition.  [default: the broker's]",
 )
 @click.option(
@@ -381,7 +381,7 @@ def config(
 
 @topic.command()
 @click.argument("name")
-@click.argument("partitions", type=click.IntRange(min=1))
+@click.argument("partitions", type=PARTITIONS)
 @output_option
 @connection_options
 def grow(name: str, partitions: int, output: str, bootstrap: str, timeout_s: float) -> None:

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     "--partitioner", type=click.Choice(["murmur2", "crc32"]),
     help="Place each key anew, as Java or as librdkafka does.  [default: murmur2, if the numbers of partitions differ]",
 )  # fmt: skip
-@click.option("-r", "--replication-factor", type=click.IntRange(min=1), help="The replicas of a new target.")
+@click.option("-r", "--replication-factor", type=click.IntRange(1, 32767), help="The replicas of a new target.")
 @click.option("-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting of a new target.")
 @click.option("--allow-gaps", is_flag=True, help="Go on if records or tombstones were deleted before they were copied.")
 @click.option(
