@@ -580,6 +580,18 @@ def test_a_route_tells_each_user_what_the_kafka_port_tells(
     assert len(seen) > 1, "the row must tell the users apart"
 
 
+def test_a_search_by_post_tells_each_user_what_the_get_tells(visitors: list[tuple[httpx.Client, Port]]) -> None:
+    seen = set()
+    for http, port in visitors:
+        for topic in TOPICS:
+            path = f"/api/records?topic={topic}&order=oldest&limit=2"
+            got, posted = http.get(path), http.post(path, json={"cursor": "0:0"})
+            assert posted.status_code == got.status_code, port.user
+            assert posted.json().get("records") == got.json().get("records"), port.user
+            seen.add(posted.status_code)
+    assert seen == {200, 403}
+
+
 def _acts(http: httpx.Client, user: str) -> int:
     """How many events name this user."""
     return len(whole(http, f"/api/events?limit=1000&match=user {user!r} at").json()["events"])
