@@ -17,14 +17,16 @@ from logeion.wire.error_base import Portable
 START_BYTES = 1024
 # How many bytes are held back for a guess, from the first line that is not UTF-8.
 SAMPLE_BYTES = 4 * 1024 * 1024
+# How many bytes of plain lines the guess gets. They show the language of a file with few special words.
+PLAIN_BYTES = 128
 # Stands for bytes that the encoding lacks. No UTF-8 has it, so the reader can name the line or the cell.
 UNDECODABLE = b"\xff"
 # What spreadsheets and databases save. With all encodings that it knows, chardet misreads more short texts.
 CODE_PAGES = (
     *(f"cp{number}" for number in (850, 866, 874, 932, 949, *range(1250, 1259))),
-    *("big5", "euc-jp", "gb18030", "iso8859-2", "koi8-r", "mac-roman"),
+    *("big5", "euc-jp", "gb18030", "iso8859-2", "iso8859-9", "mac-roman"),
 )
-# The most common code page. It wins a near tie in confidence, which a few words often give.
+# The most common code page. It wins a near tie in confidence, which a single word often gives.
 WESTERN = "cp1252"
 LEAD_OVER_WESTERN = 0.003
 WORDS_SHOWN = 8
@@ -42,8 +44,10 @@ NOT_TEXT = (
 
 _MARK_UNDECODABLE = "logeion.undecodable"
 codecs.register_error(_MARK_UNDECODABLE, lambda error: ("\udcff", getattr(error, "end", 0)))
-# A word has all bytes of its characters, in each code page. In GB18030, some of them are digits.
-_WORD = re.compile(rb"(?:[\x81-\xfe][0-9][\x81-\xfe][0-9]|[\x40-\xff])++")
+# chardet scores only the first 16 kB, which long runs of ASCII would fill.
+_LONG_ASCII = re.compile(rb"(?<=[\0-\x7f]{16})[\0-\x7f]+(?=[\0-\x7f]{16})")
+# A special byte with at most one letter, as in £5 or °C. It shows no language, but chardet would take it for a word.
+_SIGN = re.compile(rb"(?<![\x40-\xff])(?:[A-Za-z]?[\x80-\xff]|[\x80-\xff][A-Za-z])(?![\x40-\xff])")
 # In UTF-16, a line of Greek, Cyrillic, Hebrew, Arabic, Thai or Chinese may have no zero byte before its end.
 _MAY_BE_WIDE = re.compile("[\3-\6\x0e\udc80-\udcff]")
 
@@ -85,6 +89,7 @@ class Transcoder:
         self._notes = notes
         self._step: Callable[[bytes, bool], bytes] = self._read_start
         self._held = bytearray()
+        self._ascii_start = b""  # up to PLAIN_BYTES before the first line that is not ASCII
         self._decoder: codecs.IncrementalDecoder = codecs.getincrementaldecoder("utf-8")()
         self._letters = set(map(chr, range(128)))  # all that the text has had
         self._words: list[str] = []  # each with a new letter, and in no note yet
@@ -133,13 +138,12 @@ class Transcoder:
 
     def _read_ascii(self, data: bytes, last: bool) -> bytes:
         """The first line that is not ASCII decides whether the file is UTF-8."""
-        if (lines := self._take_lines(data, last)).isascii():
+        lines = self._take_lines(data, last)
+        line = b"" if lines.isascii() else next(line for line in lines.splitlines(True) if not line.isascii())
+        at = lines.index(line) if line else len(lines)
+        self._ascii_start += lines[: min(at, PLAIN_BYTES - len(self._ascii_start))]
+        if not line:
             return lines
-        at = 0
-        for line in lines.splitlines(keepends=True):
-            if not line.isascii():
-                break
-            at += len(line)
         self._held[:0] = lines[at:]
         assert self._is_text is not None
         if _is_utf8(line) or not self._is_text(line):
@@ -151,14 +155,12 @@ class Transcoder:
         self._held += data
         if len(self._held) < SAMPLE_BYTES and not last:
             return b""
-        lines = bytes(self._held[:SAMPLE_BYTES]).splitlines()
+        lines = bytes(self._held[:SAMPLE_BYTES]).splitlines(keepends=True)
         if len(self._held) >= SAMPLE_BYTES and len(lines) > 1:
             lines.pop()  # its last character may be cut
-        # Each special word counts once: the ASCII around them, or a town in each row, would outweigh the others.
-        found = _WORD.findall(b" ".join(line for line in lines if not line.isascii()))
-        words = [word for word in dict.fromkeys(found) if not word.isascii()]
-        sample = b" ".join(words)
-        if _is_mostly_utf8(sample) or (encoding := _guess_code_page(words)) is None:
+        plain = (self._ascii_start + b"".join(filter(bytes.isascii, lines)))[:PLAIN_BYTES]
+        sample = plain + b"\n" + _LONG_ASCII.sub(b" ", b"".join(line for line in lines if not line.isascii()))
+        if _is_mostly_utf8(sample) or (encoding := _guess_code_page(sample)) is None:
             return self._settle("utf-8", last)  # the reader names the first bad byte
         self.encoding, self.is_guessed = encoding, True
         self._decoder = codecs.getincrementaldecoder(encoding)(_MARK_UNDECODABLE)
@@ -250,24 +252,23 @@ def _guess_wide_encoding(start: bytes) -> str | None:
     return found if "\n" in text or "\r" in text or text.isprintable() else None  # else it is a binary record
 
 
-def _guess_code_page(words: list[bytes]) -> str | None:
-    """None if these are no text. A single byte, such as a sign for money, shows no language."""
+def _guess_code_page(sample: bytes) -> str | None:
+    """None if this is no text."""
     import chardet
 
-    sample = b"".join(b" " + word for word in words if len(word) > 1)
+    if (words := _SIGN.sub(b"", sample)).isascii():
+        return WESTERN
     ranking = chardet.detect_all(
-        sample,
+        words,
         ignore_threshold=True,
         compat_names=False,
+        prefer_superset=True,
         include_encodings=CODE_PAGES,
         no_match_encoding=None,
-        empty_input_encoding=WESTERN,
     )
-    if (best := ranking[0]["encoding"]) is None:
-        return None
     least = ranking[0]["confidence"] - LEAD_OVER_WESTERN
     is_close = any(found["encoding"] == WESTERN and found["confidence"] > least for found in ranking)
-    return WESTERN if is_close or sample.decode(best, "replace") == sample.decode(WESTERN, "replace") else best
+    return WESTERN if is_close else ranking[0]["encoding"]
 
 
 def _may_be_wide(start: bytes) -> bool:

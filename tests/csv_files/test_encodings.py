@@ -88,6 +88,24 @@ def test_western_text_with_few_special_characters_is_windows_1252(text):
     assert cells([as_csv(text.split(" ")).encode("cp1252")])[0] == text.split(" ")
 
 
+@pytest.mark.parametrize("form", ["£{}", "£{}.99", "{} €", "{}°C", "{}µm", "{}m²"])
+def test_a_long_list_of_prices_or_measures_is_windows_1252(form):
+    words = [form.format(number) for number in range(1000)]
+    assert cells([as_csv(words).encode("cp1252")])[0] == words
+
+
+@pytest.mark.parametrize(("encoding", "text"), WORDS)
+def test_special_words_count_also_among_many_plain_rows(encoding, text):
+    words = [row for word in text.split() * 3 for row in (*["Mary Smith of Leeds"] * 100, word)]
+    assert cells([as_csv(words).encode(encoding)])[0] == words
+
+
+@pytest.mark.parametrize("name", ["Müller", "Muñoz", "Hélène", "Conceição", "Bjørn", "Åström", "Niccolò", "Zoë"])
+def test_one_western_name_in_an_english_file_is_windows_1252(name):
+    words = [*["Mary Smith of Leeds", "John Brown", "Susan Taylor"] * 60, f"Ann {name}"]
+    assert cells([as_csv(words).encode("cp1252")])[0] == words
+
+
 def test_a_mark_counts_before_the_option_and_the_option_before_valid_utf_8():
     assert cells([as_csv(["Győr"]).encode("utf-8-sig")], "cp1250")[0] == ["Győr"]
     assert cells([as_csv(["é"]).encode()], "cp1252")[0] == ["Ã©"]
