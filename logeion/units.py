@@ -1,6 +1,6 @@
 """Times, durations and sizes as people type them, in a command or in a form of the console. Pure.
 
-Each function raises ValueError with advice. docs/reference/rare-cases.md#times-and-units lists the spellings.
+Each function raises ValueError with advice. docs/use/cli.md#times-and-units lists the spellings.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from fractions import Fraction
 
 _MILLISECOND = Fraction(1, 1000)
@@ -55,7 +55,7 @@ def parse_time_ms(text: str, now_ms: int, zone: tzinfo | None = None) -> int:
         return int(text)
     with suppress(ValueError):
         return max(0, now_ms - int(parse_seconds(text.removeprefix("-")) * 1000))
-    day, *clock = re.split(r"(?<=[0-9])[Tt ]", text, maxsplit=1)
+    day, *clock = re.split(r"(?<=[0-9])[Tt _]", text, maxsplit=1)
     try:
         if (back := _DAYS_BACK.get(text.lower())) is not None:
             day = str(datetime.fromtimestamp(now_ms // 1000, zone).date() - timedelta(days=back))
@@ -64,6 +64,9 @@ def parse_time_ms(text: str, now_ms: int, zone: tzinfo | None = None) -> int:
             when += timedelta(days=1)
         if when.year < 1969:
             return 0
+        if when.year == date.max.year and not when.tzinfo:
+            # People write 9999-12-31 for "no end". Python cannot tell local times so close to its last day.
+            zone = UTC
         # The two differ where the clocks are changed.
         first, second = (_to_ms(when.replace(tzinfo=when.tzinfo or zone, fold=fold)) for fold in (0, 1))
     except (ValueError, OverflowError) as error:
@@ -73,6 +76,15 @@ def parse_time_ms(text: str, now_ms: int, zone: tzinfo | None = None) -> int:
         how = "occurs twice" if first < second else "does not exist"
         raise ValueError(f"this local time {how}, because the clocks change; add its offset from UTC, such as +01:00")
     return max(0, first)
+
+
+def is_relative_time(text: str) -> bool:
+    """Whether this time counts from now, and so means another moment in each run.
+
+    >>> [is_relative_time(text) for text in ("7d", "today", "2026-11-01")]
+    [True, True, False]
+    """
+    return parse_time_ms(text, 10**12) != parse_time_ms(text, 10**13)
 
 
 def _to_ms(when: datetime) -> int:

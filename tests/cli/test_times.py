@@ -83,6 +83,7 @@ def test_any_text_is_a_timestamp_of_the_protocol_or_is_refused_with_advice(text,
         ("2026-10-25T02:30+01:00", "2026-10-25T01:30"),
         ("1500", "1970-01-01T00:00:01.500"),
         ("0001-01-01", "1970-01-01"),
+        ("2026-11-01_12:30", "2026-11-01T11:30"),
     ],
 )
 def test_a_spelling_has_its_meaning(text, meant):
@@ -101,6 +102,10 @@ def test_an_ambiguous_spelling_is_refused(text):
 def test_a_day_whose_midnight_is_skipped_begins_at_one():
     start = datetime(2026, 9, 6, 1, tzinfo=timezone(timedelta(hours=-3)))
     assert EPOCH + parse_time_ms("2026-09-06", NOW, SANTIAGO) * MS == start
+
+
+def test_the_calendars_last_day_is_a_time_in_the_local_zone_too():
+    assert (EPOCH + parse_time_ms("9999-12-31", NOW) * MS).date() == datetime.max.date()
 
 
 def test_only_an_unlikely_number_gets_a_warning(capsys):

@@ -129,6 +129,25 @@ def test_other_options_and_a_topic_made_again_are_refused(
 
 
 @pytest.mark.second_tier
+def test_a_scheduled_export_keeps_the_first_runs_age_but_never_hides_records_that_are_asked_for(
+    client: logeion.Client, name: str, export: Export, tmp_path: Path
+) -> None:
+    hour_ms, now_ms = 3_600_000, int(datetime.now().timestamp() * 1000)
+    publish(client, name, b"old", timestamp_ms=now_ms - 30 * hour_ms)
+    publish(client, name, b"first")
+    assert export("--text", "--since", "1d")[0] == 0
+    publish(client, name, b"late", timestamp_ms=now_ms - 2 * hour_ms)
+    # The age of 1h stands for a run after a long pause.
+    for age in ("1h", "1d"):
+        code, said = export("--text", "--since", age)
+        assert code == 0 and "continues an earlier export" in said
+    for other in (("--since", "2d"), ("--since", str(now_ms)), ("--since", "1d", "--until", "now")):
+        code, said = export("--text", *other)
+        assert code == 1 and "the folder's export was begun with --" in said
+    assert found(tmp_path) == ["first", "late"]
+
+
+@pytest.mark.second_tier
 def test_a_new_version_of_the_schema_adds_its_columns(
     client: logeion.Client, name: str, export: Export, tmp_path: Path
 ) -> None:

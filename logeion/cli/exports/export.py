@@ -34,17 +34,11 @@ if TYPE_CHECKING:
     from logeion.client.topics import Topic
 
 
-def _parse_time_option(context: click.Context, option: click.Parameter, text: str | None) -> int | None:
-    return None if text is None else parse_time_option(option.opts[0], text)
-
-
 @click.command()
 @click.argument("topic")
 @click.argument("folder", type=UserPath(file_okay=False, path_type=Path))
-@click.option(
-    "--since", metavar="TIME", callback=_parse_time_option, help=f"Only records from this time on, {TIME_HELP}."
-)
-@click.option("--until", metavar="TIME", callback=_parse_time_option, help="Only records before this time.")
+@click.option("--since", "since_text", metavar="TIME", help=f"Only records from this time on, {TIME_HELP}.")
+@click.option("--until", "until_text", metavar="TIME", help="Only records before this time.")
 @click.option("--type", "named", metavar="MODULE:NAME", help="Decode by this logeion.Topic, or by this class as JSON.")
 @click.option(
     "--subject", "subjects", metavar="SUBJECT", multiple=True,
@@ -68,8 +62,8 @@ def _parse_time_option(context: click.Context, option: click.Parameter, text: st
 def export(
     topic: str,
     folder: Path,
-    since: int | None,
-    until: int | None,
+    since_text: str | None,
+    until_text: str | None,
     named: str | None,
     subjects: tuple[str, ...],
     raw: bool,
@@ -91,9 +85,12 @@ def export(
 
     from logeion.cli.kit.names import require_topic
     from logeion.client.frames.scan import TopicScan, require_pyarrow
+    from logeion.units import is_relative_time
 
     from .folder import Folder, Plan
 
+    since = None if since_text is None else parse_time_option("--since", since_text)
+    until = None if until_text is None else parse_time_option("--until", until_text)
     if bool(named) + bool(subjects) + raw > 1:
         raise click.UsageError("--type, --subject and --raw each say how to decode: give only one of them")
     if since is not None and until is not None and since > until:
@@ -109,6 +106,9 @@ def export(
             target = Folder(folder)
             # The lock comes first: another run may write offsets above the ends that this run has seen.
             with translate_file_errors(folder), target.hold_lock():
+                # --until gets no such rule: a scheduled export would succeed, and never add a record.
+                if since is not None and is_relative_time(since_text or ""):
+                    since = target.resolve_moving_since(topic, since)
                 scan = TopicScan(
                     cluster, run, typed or topic, since=since, until=until, on_decode_error=policy, subjects=subjects,
                     text=text and typed is None, wait=not no_wait, allow_gaps=allow_gaps,

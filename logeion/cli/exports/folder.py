@@ -127,18 +127,29 @@ class Folder:
             self.unfinished.unlink(missing_ok=True)
             os.close(lock)
 
+    def _read_plan(self) -> Plan | None:
+        if not (path := self._path / PLAN).exists():
+            return None
+        try:
+            return msgspec.json.decode(self._files.read_file(str(path), PLAN_BYTES_MAX), type=Plan)
+        except ValueError as error:
+            raise CliError(f"{path} is damaged, or of a newer release: {error}", NEW_FOLDER) from error
+
+    def resolve_moving_since(self, topic: str, since: int) -> int:
+        """The --since for a run with an age: that of the first run, unless this run asks for older records."""
+        plan = self._read_plan()
+        first = plan.options.get("--since") if plan is not None and plan.topic == topic else None
+        if not isinstance(first, int) or first > since:
+            return since
+        print_err("note: this continues an earlier export, with its --since")
+        return first
+
     def begin_export(self, now: Plan, spans: list[Span], source_id: Callable[[], str | None]) -> list[Span]:
         """Compares this run with the earlier ones, and stores its plan. Returns the offsets to be written.
 
         ``source_id`` gives the id of the topic from which a mirror has copied this one.
         """
-        path, before = self._path / PLAN, None
-        if path.exists():
-            try:
-                before = msgspec.json.decode(self._files.read_file(str(path), PLAN_BYTES_MAX), type=Plan)
-            except ValueError as error:
-                raise CliError(f"{path} is damaged, or of a newer release: {error}", NEW_FOLDER) from error
-        stored = before
+        stored = before = self._read_plan()
         if before is not None and before.topic_id != now.topic_id and before.topic_id == source_id():
             before = msgspec.structs.replace(before, topic_id=now.topic_id)
         names = filter(None, (_NAME.fullmatch(entry.name) for entry in self._path.iterdir()))
