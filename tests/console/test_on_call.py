@@ -253,7 +253,9 @@ def test_the_deletion_of_a_topic_with_state_says_what_goes(users: Users, page: P
     assert code == 0 and "warning: the topic _job-orders.pay is special: it holds the orders" in output
 
 
-def test_a_stale_redrive_says_so_and_its_group_is_not_listed(users: Users, http: httpx.Client, page: Page) -> None:
+def test_a_stale_redrive_says_so_its_group_is_not_listed_and_a_queues_page_mutes(
+    users: Users, http: httpx.Client, page: Page
+) -> None:
     users.admin.create_topic("mails", partitions=1)
     users.nodes.produce("mails", b"job")
     keep_dead_letters(users.root, "mails", copies=True)
@@ -268,3 +270,7 @@ def test_a_stale_redrive_says_so_and_its_group_is_not_listed(users: Users, http:
     expect(page.locator("dialog .notice.bad")).to_contain_text("Nothing is left to send")
     until(lambda: whole(http, "/api/groups?match=logeion-redrive").json()["total"] == 1, WITHIN_S, "the group")
     assert "logeion-redrive" not in whole(http, "/api/groups").text
+    visit(page, "queue?name=mails")
+    click(page, "Mute")
+    submit(page)
+    expect(page.locator("#done")).to_contain_text("Muted queue mails.")
