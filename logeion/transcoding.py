@@ -158,7 +158,7 @@ class Transcoder:
         lines = bytes(self._held[:SAMPLE_BYTES]).splitlines(keepends=True)
         if len(self._held) >= SAMPLE_BYTES and len(lines) > 1:
             lines.pop()  # its last character may be cut
-        plain = (self._ascii_start + b"".join(filter(bytes.isascii, lines)))[:PLAIN_BYTES]
+        plain = (self._ascii_start + b"".join(line for line in lines if line.isascii()))[:PLAIN_BYTES]
         sample = plain + b"\n" + _LONG_ASCII.sub(b" ", b"".join(line for line in lines if not line.isascii()))
         if _is_mostly_utf8(sample) or (encoding := _guess_code_page(sample)) is None:
             return self._settle("utf-8", last)  # the reader names the first bad byte
