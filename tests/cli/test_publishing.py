@@ -275,12 +275,13 @@ def test_a_pipe_that_is_read_no_further_is_no_failure(bootstrap: str, command: s
 
 def test_a_code_page_is_guessed_for_json_and_named_for_lines(bootstrap: str) -> None:
     logeion(bootstrap, "topic", "create", "towns", "-p", "1")
-    code, _, err = run(bootstrap, "produce", "towns", "--input", "json", given='{"value": "Győr"}'.encode("cp1250"))
-    assert code == 0 and "read as cp1250; if 'Győr' is wrong" in err
+    given = '{"value": "Győr"}\n{"value": "Hódmezővásárhely"}\n{"value": "Gödöllő"}'.encode("cp1250")
+    code, _, err = run(bootstrap, "produce", "towns", "--input", "json", given=given)
+    assert code == 0 and "not UTF-8" in err and "if 'Győr' or 'Hódmezővásárhely'" in err
     assert run(bootstrap, "produce", "towns", "--encoding", "cp1250", given="Kőszeg".encode("cp1250"))[0] == 0
     code, _, err = run(bootstrap, "produce", "towns", "--encoding", "base64", given=b"a")
     assert code == 2 and "there is no encoding 'base64'" in err
-    assert run(bootstrap, "consume", "towns")[1].decode() == "Győr\nKőszeg\n"
+    assert run(bootstrap, "consume", "towns")[1].decode() == "Győr\nHódmezővásárhely\nGödöllő\nKőszeg\n"
 
 
 def test_a_slow_pipe_tells_of_lines_that_wait_for_a_guess_and_counts_them(bootstrap: str) -> None:
