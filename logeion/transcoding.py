@@ -82,7 +82,6 @@ class Transcoder:
 
     def __init__(self, encoding: str | None, is_text: Callable[[bytes], bool] | None, notes: list[str]) -> None:
         self.encoding: str = codecs.lookup(encoding or "utf-8").name  # of the lines so far
-        self.is_guessed: bool = False  # whether ``encoding`` is a code page that chardet has chosen
         self.is_damaged: bool = False  # whether UNDECODABLE has replaced something
         self._is_named = encoding is not None
         self._is_text = is_text
@@ -162,7 +161,7 @@ class Transcoder:
         sample = plain + b"\n" + _LONG_ASCII.sub(b" ", b"".join(line for line in lines if not line.isascii()))
         if _is_mostly_utf8(sample) or (encoding := _guess_code_page(sample)) is None:
             return self._settle("utf-8", last)  # the reader names the first bad byte
-        self.encoding, self.is_guessed = encoding, True
+        self.encoding = encoding
         self._decoder = codecs.getincrementaldecoder(encoding)(_MARK_UNDECODABLE)
         self._collect_words(sample.decode(encoding, "ignore"))
         self._add_note(f"not UTF-8, so it is read as {encoding}")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from logeion.admin_api.selection import may_have_schema_id
 from logeion.cli.kit.common import CliError, as_cli_error, confirm_or_abort, format_count
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err
@@ -24,7 +25,7 @@ from logeion.cli.records.copy_settings import (
     tighten_settings,
 )
 from logeion.cli.records.copy_target import NewTarget, Side
-from logeion.cli.records.selected import Matcher, may_have_schema_id
+from logeion.cli.records.selected import Matcher
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.admin.retention import DueRecords, parse_limit
@@ -34,8 +35,8 @@ from logeion.client.letters.redrive import decode_batch
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import REQUEST_BYTES_MAX, Producer
-from logeion.client.producer.record_bytes import BATCH_OVERHEAD, record_size_upper_bound
-from logeion.client.producer.too_large import DEFAULT_BYTES
+from logeion.client.producer.record_bytes import record_size_upper_bound
+from logeion.client.producer.too_large import DEFAULT_BYTES, may_be_too_large
 from logeion.errors import InvalidRecordError, InvalidTimestampError, KafkaError, LogeionError, OffsetOutOfRangeError
 from logeion.wire.batch import BatchHeader
 from logeion.wire.records import Record
@@ -330,14 +331,13 @@ class Copy:
         if not self._is_open:
             await self._begin()
         parts = self._target.topic.name, record.value, record.key, record.headers, partition, record.timestamp
-        size = record_size_upper_bound(record.key, record.value, record.headers)
-        if BATCH_OVERHEAD + size > self._largest:
+        if may_be_too_large(record.key, record.value, record.headers, self._largest):
             await producer.place_large(*parts, limit=self._largest)
         else:
             try:
                 batch, index = producer.place(*parts)
             except BufferFullError:
-                await producer.room(size)
+                await producer.room(record_size_upper_bound(record.key, record.value, record.headers))
                 batch, index = producer.place(*parts)
             if not index:
                 self._batches.append(batch)

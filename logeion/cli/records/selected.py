@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from logeion.admin_api.selection import Selection
-from logeion.admin_api.selection import may_have_schema_id as may_have_schema_id
+from logeion.admin_api.selection import Selection, may_have_schema_id
 from logeion.cli.kit.common import CliError
 from logeion.cli.records.selection_options import Wanted
 from logeion.client.consumer.consumer import LATEST, Consumer
