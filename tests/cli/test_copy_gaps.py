@@ -12,6 +12,7 @@ import logeion
 from logeion.cli.kit.common import TIMEOUT
 from logeion.cli.records import copying
 from logeion.client.consumer import scan
+from logeion.client.consumer.open_transactions import TransactionWatch
 from tests.cli import test_selection, test_usage
 from tests.cli.test_selection import BASE_MS, KEEP, Row, as_copied, draw_selection, passes, wait_for_markers, write_rows
 from tests.harness.broker import running_broker
@@ -84,7 +85,10 @@ def test_a_continued_copy_has_what_a_plain_filter_returns_or_names_what_is_missi
             with client.producer(transactional_id=f"{topic}-open") as producer:
                 producer.begin_transaction()
                 offset = producer.send(topic, b"open", partition=0, timestamp_ms=BASE_MS).result(30).offset
-                code, err = copy(f"{topic}-all", [], "--timeout", "1")
+                # A short --timeout would also limit the synced requests before the wait.
+                with pytest.MonkeyPatch.context() as patch:
+                    patch.setattr(TransactionWatch, "limit_s", property(lambda _: 0.2, lambda *_: None), raising=False)
+                    code, err = copy(f"{topic}-all", [])
                 assert code == TIMEOUT and f"{topic}[0] has an open transaction at offset {offset}" in err
                 commits = chance.random() < 0.5
                 (producer.commit_transaction if commits else producer.abort_transaction)()

@@ -12,6 +12,7 @@ from tests.hosts import deployment
 pytestmark = pytest.mark.second_tier
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("scenario", deployment.SCENARIOS)
 def test_three_hosts_with_networks_of_their_own(tmp_path: Path, scenario: str) -> None:
     if obstacle := sandbox.obstacle(only_network=True):

@@ -138,7 +138,9 @@ def list_findings(http):
 
 @pytest.fixture(scope="module")
 def users(tmp_path_factory):
-    with with_users(tmp_path_factory.mktemp("incidents"), 3, {"controller.session_ms": "20000"}) as users:
+    # The group that crashes never commits, so it would be deleted when its idle coordinator ends.
+    settings = {"controller.session_ms": "20000", "groups.idle_exit_ms": "3600000"}
+    with with_users(tmp_path_factory.mktemp("incidents"), 3, settings) as users:
         for name, partitions in TOPICS.items():
             users.nodes.topic(partitions, name=name, configs={"retention.ms": "604800000"})
         with users.root.producer() as producer:
