@@ -10,6 +10,8 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
 
+from .tls_socket import TlsSocket
+
 # How long, and for how many reads, a refused peer may go on sending.
 LINGER_S, LINGER_READS = 1.0, 16
 
@@ -31,6 +33,7 @@ class NewConnection:
         self, context: ssl.SSLContext, *, host: str | None = None, thread: Executor | None = None
     ) -> None:
         """Do the TLS handshake: as the client of ``host``, else as the server. ``thread`` does the calculations."""
+        context.sslsocket_class = TlsSocket
         sock = self.sock = context.wrap_socket(
             self.sock, server_side=host is None, server_hostname=host, do_handshake_on_connect=False
         )

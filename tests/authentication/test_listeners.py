@@ -6,7 +6,9 @@ import contextlib
 import http.client
 import os
 import select
+import socket
 import ssl
+import struct
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -62,6 +64,18 @@ def test_each_listener_advertises_its_own_address(broker: Broker, files: Secrets
     for listener, context in (("PLAINTEXT", None), ("SSL", files.context("alice")), ("OUTSIDE", files.context())):
         assert told_address(connect(listener, context)) == addresses_of(broker)[listener]
     assert addresses_of(broker)["OUTSIDE"].startswith("localhost:")
+
+
+def test_a_client_that_resets_its_connection_ends_no_other_one(files: Secrets, connect: Connect) -> None:
+    context = files.context("alice")
+    for _ in range(5):
+        leaving = connect("SASL_SSL", context)
+        assert not leaving.ask(17, 1, apis.SaslHandshakeRequest(mechanism="PLAIN")).error_code
+        # The node answers only after it has checked the password, so its write meets the reset.
+        leaving.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        leaving.send(36, 2, apis.SaslAuthenticateRequest(auth_bytes=next(files.conversation("PLAIN"))))
+        leaving.socket.close()
+        assert not connect("SASL_SSL", context).log_in("PLAIN", files.conversation("PLAIN")).error_code
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])

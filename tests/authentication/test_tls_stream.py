@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import select
 import socket
 import ssl
 import struct
@@ -32,6 +33,22 @@ async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContex
         server.run_tls_handshake(port_context), client.run_tls_handshake(peer_context, host="localhost")
     )
     return [server.sock, client.sock]
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("method", ["write", "send", "sendall", "unwrap"])
+async def test_a_failed_write_is_no_error_of_another_socket(files: Secrets, method: str) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*cert_and_key_paths(files.folder, "node"))
+    (broken, gone), (healthy, peer) = [await secured_pair(context, files.context()) for _ in range(2)]
+    with broken, healthy, peer:
+        gone.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        gone.close()
+        assert select.select([broken], [], [], 30)[0]
+        with pytest.raises((ConnectionError, ssl.SSLError)):
+            getattr(broken, method)(*[b"lost"] * (method != "unwrap"))
+        with pytest.raises(ssl.SSLWantReadError):
+            healthy.recv(1)
 
 
 @pytest.mark.second_tier
