@@ -18,7 +18,7 @@ def _clear_error_queue() -> None:
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).set_ciphers("")
 
 
-def _clearing_errors(method: Callable[..., Any]) -> Any:
+def _clearing_errors(method: Callable[..., Any]) -> Callable[..., Any]:
     def call(*arguments: Any, **options: Any) -> Any:
         try:
             return method(*arguments, **options)
@@ -33,8 +33,8 @@ def _clearing_errors(method: Callable[..., Any]) -> Any:
 class TlsSocket(ssl.SSLSocket):
     """Any of these calls may write. ``recv``, ``recv_into`` and ``sendall`` go through them."""
 
-    do_handshake = _clearing_errors(ssl.SSLSocket.do_handshake)
-    read = _clearing_errors(ssl.SSLSocket.read)
-    write = _clearing_errors(ssl.SSLSocket.write)
-    send = _clearing_errors(ssl.SSLSocket.send)
-    unwrap = _clearing_errors(ssl.SSLSocket.unwrap)
+    do_handshake: Callable[..., Any] = _clearing_errors(ssl.SSLSocket.do_handshake)
+    read: Callable[..., Any] = _clearing_errors(ssl.SSLSocket.read)
+    write: Callable[..., Any] = _clearing_errors(ssl.SSLSocket.write)
+    send: Callable[..., Any] = _clearing_errors(ssl.SSLSocket.send)
+    unwrap: Callable[..., Any] = _clearing_errors(ssl.SSLSocket.unwrap)
