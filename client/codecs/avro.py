@@ -12,11 +12,11 @@ from logeion.schemas.avro.schema import AvroSchema
 from logeion.wire.errors import ConfigError
 
 from . import Rewriter, SchemaCodec, SchemaDefinition, WriterSchema, parse_registry_schema
-from .avro_reader import build_decoder
+from .avro_from_objects import build_encoder
 from .avro_rewriter import build_payload_converter
 from .avro_schema import build_avro_schema
 from .avro_stand_ins import shape_of_own_schema
-from .avro_writer import build_encoder
+from .avro_to_objects import build_decoder
 from .plain import Writer
 from .shapes import Shape, avro_shape_of_type
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from uuid import UUID
 
 from logeion.schemas.avro.binary import READERS, Read, encode_array_or_map, encode_primitive
+from logeion.schemas.avro.from_json import DefaultEncoder, build_json_encoder
 from logeion.schemas.avro.logical import DECIMAL_BYTES_MAX, Convert, bytes_to_decimal, decimal_to_bytes
+from logeion.schemas.avro.reading import Plan, collection_reader, converting_reader, failing_reader, union_reader
 from logeion.schemas.avro.types import Type
-from logeion.schemas.avro.writing import Writer
 
-from .avro_reader import Readers, array_reader, converting_reader, failing_reader, index_dispatch_reader
+from .avro_to_objects import Objects
 from .shapes import Array, Branch, Choice, Enum, Map, Record, Scalar, Shape
 
 _FROM_MICROSECONDS: dict[str, Convert] = {
@@ -88,7 +88,7 @@ class _Rewriters:
     """Makes the parts for one subject. That of a record is made once, so it may call itself."""
 
     def __init__(self) -> None:
-        self._readers = Readers()
+        self._objects = Objects()
         self._records: dict[tuple[Record, Type], Read] = {}
         self._misfits: dict[tuple[Record, Type], str] = {}
 
@@ -104,12 +104,12 @@ class _Rewriters:
                 reasons += [] if branch.avro == "null" else [str(cause)]
         if len(reasons) == sum(branch.avro != "null" for branch in shape.branches):
             raise ValueError(reasons[0])
-        return index_dispatch_reader(parts, "branch")
+        return union_reader(parts)
 
     def _union_branch_converter(self, branch: Branch, whole: Shape, theirs: Type) -> Read:
         is_union = theirs.kind == "union"
         offered = theirs.inner if is_union else [theirs]
-        fitting = [each for each in offered if self._readers.find_matching_branch(each, whole) is branch]
+        fitting = [each for each in offered if self._objects.find_matching_branch(each, whole) is branch]
         fitting = [each for each in fitting if each.name == branch.avro] or fitting
         if isinstance(branch, Record | Enum) and len(fitting) > 1:
             fitting = []  # the subject has this name in several namespaces
@@ -133,14 +133,9 @@ class _Rewriters:
             case Enum():
                 return _reencoding_reader(converting_reader(READERS["int"], list(shape.members).__getitem__), theirs)
             case Array():
-                return converting_reader(
-                    array_reader(self.build_type_converter(shape.item, theirs.inner[0])), encode_array_or_map
-                )
+                return _items_rewriter(self.build_type_converter(shape.item, theirs.inner[0]))
             case Map():
-                return converting_reader(
-                    array_reader(_map_entry_rewriter(self.build_type_converter(shape.item, theirs.inner[0]))),
-                    encode_array_or_map,
-                )
+                return _items_rewriter(_map_entry_rewriter(self.build_type_converter(shape.item, theirs.inner[0])))
             case Record():
                 if (shape, theirs) not in self._records:
                     try:
@@ -180,12 +175,16 @@ class _Rewriters:
             if name not in fields:
                 if "default" not in lacking.properties:
                     raise ValueError(f"{shape.kind.__name__} lacks the subject's field {name}, which has no default")
-                defaults[name] = Writer().encode_value(lacking.type, lacking.properties["default"], plain=True)
+                defaults[name] = DefaultEncoder().encode_default(lacking)
 
 
 def _reencoding_reader(read: Read, theirs: Type) -> Read:
     """Writes the plain value that ``read`` gives. Without its logical type, the writer takes a value as it is."""
-    return converting_reader(read, partial(Writer().encode_value, replace(theirs, properties={})))
+    return converting_reader(read, build_json_encoder(replace(theirs, properties={})))
+
+
+def _items_rewriter(rewrite: Read) -> Read:
+    return converting_reader(collection_reader("array", rewrite, Plan()), encode_array_or_map)
 
 
 def _map_entry_rewriter(rewrite: Read) -> Read:

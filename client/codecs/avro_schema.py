@@ -7,7 +7,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from .avro_writer import build_encoder, logical_to_primitive_converter
+from .avro_from_objects import build_encoder, logical_to_primitive_converter
 from .shapes import NO_DEFAULT, Array, Choice, Enum, Field, Map, Record, Scalar, Shape
 
 

@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, cast
 
 from logeion.schemas import Schema
-from logeion.schemas.avro.logical import format_logical_value
-from logeion.schemas.avro.reading import is_ambiguous_union
-from logeion.schemas.avro.types import Type
+from logeion.schemas.avro.logical import build_logical_formatter
+from logeion.schemas.avro.types import Type, is_ambiguous_union
 
 from . import kinds
 from .kinds import JSON, NULL, Kind, Path, collection_column_type, merge_column_types
@@ -86,7 +85,7 @@ def _kind_of_avro_type(node: Type, path: Path) -> Kind:
         return collection_column_type(
             "list" if node.kind == "array" else "map", _kind_of_avro_type(node.inner[0], inner)
         )
-    if format_logical_value(node, 0 if node.kind in ("int", "long") else bytes(min(node.size, 16))) is None:
+    if build_logical_formatter(node) is None:
         return AVRO_KINDS[node.kind]  # it has no logical type, or one that is not valid here
     if node.properties["logicalType"] == "decimal":
         return kinds.decimal_column_type(node.properties["precision"], node.properties.get("scale", 0))

@@ -51,6 +51,11 @@ class PayloadError(SchemaError):
         return f"field {shorten_text(self.field, 300)}: {self.reason}" if self.field else self.reason
 
 
+def locate_error(error: Exception, step: str | int) -> Exception:
+    """Puts the step in front of the path, if the error has one."""
+    return error.prepend_path(step) if isinstance(error, PayloadError) else error
+
+
 def shorten_text(text: str, length: int = 80) -> str:
     """The start of a user's text, safe to print on one line."""
     start = "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text[:length])

@@ -1,4 +1,4 @@
-"""Avro's binary encoding. It has two targets: JSON values in this folder, and objects in the client. Pure.
+"""Avro's binary encoding of the types without parts. ``reading.py`` and ``writing.py`` build on it. Pure.
 
 A reader takes the bytes and a position, returns a value and the next position, and raises PayloadError. A writer
 appends to a buffer, and raises TypeError or ValueError.
@@ -15,8 +15,6 @@ from typing import Any
 from ..errors import PayloadError
 
 Read = Callable[[bytes, int], tuple[Any, int]]
-# Takes the bytes, a position, a count and a list. Appends that many items, and returns the next position.
-ReadItems = Callable[[bytes, int, int, list[Any]], int]
 Write = Callable[[bytearray, Any], None]
 
 FLOAT, _DOUBLE = struct.Struct("<f"), struct.Struct("<d")
@@ -110,26 +108,6 @@ def read_doubles(data: bytes, at: int, count: int, items: list[Any]) -> int:
     content, at = read_fixed(8 * count, data, at)
     items += struct.unpack(f"<{count}d", content)
     return at
-
-
-def make_block_reader(read_items: ReadItems) -> Read:
-    """The reader of an array or a map. ``read_items`` must limit the items that take no bytes."""
-
-    def read_blocks(data: bytes, at: int) -> tuple[list[Any], int]:
-        items: list[Any] = []
-        while True:
-            count, at = read_long(data, at)
-            if not count:
-                return items, at
-            if count > 0:
-                at = read_items(data, at, count, items)
-                continue
-            size, start = read_long(data, at)
-            at = read_items(data, start, -count, items)
-            if size != at - start:
-                raise PayloadError(f"a block announces {size:,} bytes and has {at - start:,}")
-
-    return read_blocks
 
 
 READERS: dict[str, Read] = {

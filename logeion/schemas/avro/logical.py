@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -102,41 +103,66 @@ def bytes_to_decimal(scale: int, data: bytes) -> Decimal:
     return Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-scale, _EXACT)
 
 
-def format_logical_value(node: Type, raw: Any) -> str | None:
-    """The text for a number or for bytes. None if the type is plain, or if Python cannot express the value."""
+def build_logical_formatter(node: Type) -> Convert | None:
+    """Converts a number or bytes to text. None if the type is plain. A time that Python cannot hold stays a number."""
     logical = str(node.properties.get("logicalType"))
     if logical in _TIMES_AS_TEXT.get(node.kind, ()):
-        try:
-            return str(TO_TIME[logical](raw).isoformat()).replace("+00:00", "Z")
-        except ValueError, OverflowError:
-            return None
+        return _time_formatter(logical)
     if _is_decimal(node):
-        if len(raw) > _DIGITS_MAX:
-            raise PayloadError(f"a decimal of {len(raw):,} bytes is longer than its precision allows")
-        return format(bytes_to_decimal(node.properties.get("scale", 0), raw), "f")
-    return str(UUID(bytes=raw)) if _is_uuid(node) else None
+        return partial(_format_decimal, node.properties.get("scale", 0))
+    return (lambda data: str(UUID(bytes=data))) if _is_uuid(node) else None
 
 
-def parse_logical_value(node: Type, value: Any) -> Any:
-    """The number or the bytes for what a person wrote. A value of a plain type comes back as it is."""
-    logical = str(node.properties.get("logicalType"))
-    if logical in _TIMES_AS_TEXT.get(node.kind, ()) and isinstance(value, str):
-        family = logical.partition("-")[0]
+def _time_formatter(logical: str) -> Convert:
+    # A datetime without a zone is printed in half the time.
+    to_time, zone = (TO_TIME[f"local-{logical}"], "Z") if logical.startswith("timestamp") else (TO_TIME[logical], "")
+
+    def format_time(number: int) -> Any:
         try:
-            kind = date if family == "date" else time if family == "time" else datetime
-            return FROM_TIME[logical](kind.fromisoformat(value))
+            return to_time(number).isoformat() + zone
+        except ValueError, OverflowError:
+            return number
+
+    return format_time
+
+
+def _format_decimal(scale: int, data: bytes) -> str:
+    if len(data) > _DIGITS_MAX:
+        raise PayloadError(f"a decimal of {len(data):,} bytes is longer than its precision allows")
+    return format(bytes_to_decimal(scale, data), "f")
+
+
+def build_logical_parser(node: Type) -> Convert | None:
+    """Converts what a person wrote to the number or the bytes. None if the type is plain."""
+    logical = str(node.properties.get("logicalType"))
+    if logical in _TIMES_AS_TEXT.get(node.kind, ()):
+        return _time_parser(logical)
+    if _is_decimal(node):
+        return partial(_encode_decimal, node)
+    return _parse_uuid if _is_uuid(node) else None
+
+
+def _time_parser(logical: str) -> Convert:
+    family = logical.partition("-")[0]
+    parse = (date if family == "date" else time if family == "time" else datetime).fromisoformat
+    to_number = FROM_TIME[logical]
+
+    def parse_time(value: Any) -> Any:
+        try:
+            return to_number(parse(value)) if isinstance(value, str) else value
         except ValueError, OverflowError:
             raise PayloadError(
                 f'{format_json_preview(value)} is no {logical}; write it as "{_EXAMPLES[family]}"'
             ) from None
-    if _is_decimal(node):
-        return _encode_decimal(node, value)
-    if _is_uuid(node):
-        try:
-            return UUID(str(value)).bytes
-        except ValueError:
-            raise PayloadError(f"{format_json_preview(value)} is no UUID") from None
-    return value
+
+    return parse_time
+
+
+def _parse_uuid(value: Any) -> bytes:
+    try:
+        return UUID(str(value)).bytes
+    except ValueError:
+        raise PayloadError(f"{format_json_preview(value)} is no UUID") from None
 
 
 def _is_uuid(node: Type) -> bool:

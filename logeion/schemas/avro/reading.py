@@ -1,116 +1,196 @@
-"""Decodes an untrusted Avro payload to JSON values. Pure.
+"""The reader of Avro's binary form: one function for each part of a writer's schema, built once. Pure.
 
-Six bytes can announce a billion nulls, so the values and their depth are limited. An error names its field.
+A ``Target`` says what the values become: JSON values in ``to_json.py``, and objects in the client.
 """
 
 from __future__ import annotations
 
-import itertools
-import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from ..errors import PayloadError
-from ..limits import PAYLOAD_DEPTH_MAX, VALUES_WITHOUT_BYTES_MAX
-from .binary import (
-    FLOAT,
-    READERS,
-    make_block_reader,
-    read_fixed,
-    read_string,
-    read_union_or_enum_index,
-    read_whole_payload,
-)
-from .logical import format_logical_value
+from .binary import READERS, Read, read_doubles, read_fixed, read_long, read_string, read_union_or_enum_index
+from .logical import Convert
 from .types import Type
 
-# A byte can be the only one of several nested records, and can have nulls as its neighbours.
-_VALUES_PER_BYTE = 8
+# Takes an error, and the field's key, the map's key or the item's index. Gives the error that names this place.
+Locate = Callable[[ValueError, str | int], Exception]
 
 
-def read_payload(root: Type, payload: bytes, keep: bool) -> Any:
-    """The payload's value. Without ``keep`` the payload is only checked, and no array or map is built."""
-    return read_whole_payload(partial(_Reader(len(payload), keep).read_value, root, 0), payload)
+@dataclass(frozen=True, slots=True)
+class Part[Wanted]:
+    """A field, a branch, or the items of an array or a map. A field without a ``key`` is read and dropped."""
+
+    written: Type
+    wanted: Wanted
+    key: str = ""
+    convert: Convert | None = None
 
 
-class _Reader:
-    def __init__(self, size: int, keep: bool) -> None:
-        self._keep = keep
-        self._values_left = VALUES_WITHOUT_BYTES_MAX + _VALUES_PER_BYTE * size
+@dataclass(frozen=True, slots=True)
+class Plan[Wanted]:
+    """How one type is read. Left alone, a record and a map give a dict, an array a list, and an enum its symbol."""
 
-    def read_value(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
-        self._values_left -= 1
-        if self._values_left < 0:
-            raise PayloadError(f"the payload holds more values than its {len(data):,} bytes allow")
-        kind = node.kind
-        value: Any
-        if kind == "string":
-            return read_string(data, at)
-        if kind in READERS or kind == "fixed":
-            value, at = read_fixed(node.size, data, at) if kind == "fixed" else READERS[kind](data, at)
-            if kind == "int" and not -(1 << 31) <= value < 1 << 31:
-                raise PayloadError(f"{value} is too large for an int")
-            return _to_json_value(node, value) if self._keep else None, at
-        if kind == "enum":
-            index, at = read_union_or_enum_index(len(node.symbols), "symbol", data, at)
-            return node.symbols_in_order[index], at
-        if kind == "union":
-            index, at = read_union_or_enum_index(len(node.inner), "branch", data, at)
-            branch = node.inner[index]
-            value, at = self.read_value(branch, depth, data, at)
-            return {branch.branch_name: value} if self._keep and branch.kind != "null" and is_ambiguous_union(
-                node
-            ) else value, at
-        if depth >= PAYLOAD_DEPTH_MAX:
-            raise PayloadError(f"the payload is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
-        return (self._read_record if kind == "record" else self._read_array_or_map)(node, depth + 1, data, at)
+    parts: Sequence[Part[Wanted]] = ()
+    convert: Convert | None = None
+    make: Callable[..., Any] | None = None  # takes a record's fields as keyword arguments
+    locate: Locate | None = None
+    check_count: Callable[[Any, int], None] | None = None  # takes the payload, and the items that a block announces
+    keeps_items: bool = True
+    refusal: str = ""  # fails each payload that has a value of this type
 
-    def _read_record(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
+
+class Target[Wanted](ABC):
+    """What a payload becomes. ``Wanted`` describes that for one part of it."""
+
+    @abstractmethod
+    def plan_reading(self, written: Type, wanted: Wanted) -> Plan[Wanted]:
+        """The plan must limit the items of an array that take no bytes."""
+
+    def guard_reader(self, written: Type, read: Read) -> Read:
+        """The place for limits that hold for each value."""
+        return read
+
+
+def build_reader[Wanted](target: Target[Wanted], written: Type, wanted: Wanted) -> Read:
+    named: dict[tuple[Type, Wanted], Read] = {}
+    # Fields are built later, because a record may contain itself, or begin a chain that is longer than the stack.
+    unfilled: list[tuple[list[tuple[str, Read]], Sequence[Part[Wanted]]]] = []
+
+    def build_part(part: Part[Wanted]) -> Read:
+        read = named.get((part.written, part.wanted))
+        if read is None:
+            plan = target.plan_reading(part.written, part.wanted)
+            read = target.guard_reader(part.written, converting_reader(build_type(part.written, plan), plan.convert))
+            if part.written.name:
+                named[part.written, part.wanted] = read
+        return converting_reader(read, part.convert)
+
+    def build_type(node: Type, plan: Plan[Wanted]) -> Read:
+        if plan.refusal:
+            return failing_reader(plan.refusal)
+        match node.kind:
+            case "record":
+                fields: list[tuple[str, Read]] = []
+                unfilled.append((fields, plan.parts))
+                return _record_reader(fields, plan)
+            case "array" | "map":
+                return collection_reader(node.kind, build_part(plan.parts[0]), plan)
+            case "union":
+                return union_reader([build_part(branch) for branch in plan.parts])
+            case "enum":
+                return _enum_reader(node.symbols_in_order)
+            case "fixed":
+                return partial(read_fixed, node.size)
+        return READERS[node.kind]
+
+    read = build_part(Part(written, wanted))
+    while unfilled:
+        fields, parts = unfilled.pop()
+        fields += [(part.key, build_part(part)) for part in parts]
+    return read
+
+
+def failing_reader(reason: str) -> Read:
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        raise ValueError(reason)
+
+    return read
+
+
+def converting_reader(plain: Read, convert: Convert | None) -> Read:
+    if convert is None:
+        return plain
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        value, at = plain(data, at)
+        return convert(value), at
+
+    return read
+
+
+def _enum_reader(symbols: Sequence[str]) -> Read:
+    count = len(symbols)
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        index, at = read_union_or_enum_index(count, "symbol", data, at)
+        return symbols[index], at
+
+    return read
+
+
+def union_reader(branches: Sequence[Read]) -> Read:
+    by_first_byte = {index << 1: branch for index, branch in enumerate(branches[:64])}
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        try:
+            read_branch = by_first_byte[data[at]]
+            at += 1
+        except LookupError:
+            index, at = read_union_or_enum_index(len(branches), "branch", data, at)
+            read_branch = branches[index]
+        return read_branch(data, at)
+
+    return read
+
+
+def _record_reader(fields: list[tuple[str, Read]], plan: Plan[Any]) -> Read:
+    make, locate, drops_fields = plan.make, plan.locate, not all(part.key for part in plan.parts)
+
+    def read(data: bytes, at: int) -> tuple[Any, int]:
         values = {}
-        for name, field in node.fields.items():
+        for key, read_field in fields:
             try:
-                values[name], at = self.read_value(field.type, depth, data, at)
-            except PayloadError as error:
-                raise error.prepend_path(name) from None
-        return values, at
+                values[key], at = read_field(data, at)
+            except ValueError as error:
+                raise (locate(error, key) if locate else error) from None
+        if drops_fields:
+            del values[""]
+        return values if make is None else make(**values), at
 
-    def _read_array_or_map(self, node: Type, depth: int, data: bytes, at: int) -> tuple[Any, int]:
-        is_map, indexes = node.kind == "map", itertools.count()
-
-        def read_items(data: bytes, at: int, count: int, items: list[Any]) -> int:
-            if count > self._values_left:
-                raise PayloadError(f"{count:,} items are announced, more than the payload can hold")
-            for _ in range(count):
-                key, at = read_string(data, at) if is_map else (next(indexes), at)
-                try:
-                    value, at = self.read_value(node.inner[0], depth, data, at)
-                except PayloadError as error:
-                    raise error.prepend_path(key) from None
-                if self._keep:
-                    items.append((key, value) if is_map else value)
-            return at
-
-        items, at = make_block_reader(read_items)(data, at)
-        return dict(items) if is_map else items, at
+    return read
 
 
-def is_ambiguous_union(union: Type) -> bool:
-    """Whether a value needs its branch's name. ``["null", X]`` does not."""
-    return len(union.inner) > 2 or (len(union.inner) == 2 and "null" not in (union.inner[0].kind, union.inner[1].kind))
+def collection_reader(kind: str, read_item: Read, plan: Plan[Any]) -> Read:
+    """The reader of an array or a map, which come in blocks."""
+    is_map, keeps_items, locate, check_count = kind == "map", plan.keeps_items, plan.locate, plan.check_count
+    is_of_doubles = read_item is READERS["double"] and keeps_items and not is_map
 
+    def read(data: bytes, at: int) -> tuple[Any, int]:
+        items: Any = {} if is_map else []
+        step: str | int
+        done = 0
+        while True:
+            count, at = read_long(data, at)
+            if not count:
+                return items, at
+            size = None
+            if count < 0:
+                count, (size, at) = -count, read_long(data, at)
+            if check_count is not None:
+                check_count(data, count)
+            start = at
+            if is_of_doubles:
+                at = read_doubles(data, at, count, items)
+            else:
+                for step in range(done, done + count):
+                    if is_map:
+                        step, at = read_string(data, at)
+                    try:
+                        item, at = read_item(data, at)
+                    except ValueError as error:
+                        raise (locate(error, step) if locate else error) from None
+                    if not keeps_items:
+                        continue
+                    if is_map:
+                        items[step] = item
+                    else:
+                        items.append(item)
+            done += count
+            if size is not None and size != at - start:
+                raise PayloadError(f"a block announces {size:,} bytes and has {at - start:,}")
 
-def _to_json_value(node: Type, value: Any) -> Any:
-    if node.properties and (text := format_logical_value(node, value)):
-        return text
-    if type(value) is float:
-        return _float_for_json(value, node.kind)
-    return value.decode("latin-1") if node.kind in ("bytes", "fixed") else value
-
-
-def _float_for_json(number: float, kind: str) -> float | str:
-    if not math.isfinite(number):
-        return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
-    if kind == "float" and abs(number) < 3.4e38:  # 0.1, not 0.10000000149011612
-        short = float(f"{number:.7g}")
-        return short if FLOAT.pack(short) == FLOAT.pack(number) else float(f"{number:.9g}")
-    return number
+    return read

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Self
 
 from ..errors import InvalidSchemaError, PayloadError, shorten_text
 from ..limits import dump_json, load_json
 from ..schema import Incompatibility, Roles, Schema, Spellings, transitive_references
 from .binary import encode_primitive, read_long
+from .from_json import DefaultEncoder, build_json_encoder
 from .parsing import parse_types
 from .printing import Printer
-from .reading import read_payload
 from .resolution import Resolution
 from .spelling import without_comments
+from .to_json import build_json_decoder
 from .types import Type
-from .writing import Writer
 
 
 class AvroSchema(Schema):
@@ -54,18 +55,30 @@ class AvroSchema(Schema):
         return Resolution(roles).find_incompatibilities(self.root, writer.root)
 
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
-        return read_payload(self.root, self.with_length_prefix(payload), keep=True)
+        return self._decoder(self.with_length_prefix(payload))
 
     def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
-        read_payload(self.root, self.with_length_prefix(payload), keep=False)
+        self._validator(self.with_length_prefix(payload))
 
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
-        payload = Writer().encode_value(self.root, value)
+        payload = self._encoder(value)
         if self.root.kind != "bytes":
             return payload
         bare = payload[read_long(payload, 0)[1] :]
         # One more byte of the sign keeps the number, and cannot be taken for its length.
         return (b"\xff" if bare[0] >= 0x80 else b"\0") + bare if self._has_length_prefix(bare) else bare
+
+    @cached_property
+    def _decoder(self) -> Callable[[bytes], Any]:
+        return build_json_decoder(self.root, keep=True)
+
+    @cached_property
+    def _validator(self) -> Callable[[bytes], Any]:
+        return build_json_decoder(self.root, keep=False)
+
+    @cached_property
+    def _encoder(self) -> Callable[[Any], bytes]:
+        return build_json_encoder(self.root)
 
     @property
     def is_top_level_decimal(self) -> bool:
@@ -93,12 +106,12 @@ class AvroSchema(Schema):
         return dump_json(Printer(elsewhere, normalize, as_java).type_to_json(self.root))
 
     def _check_field_defaults(self) -> None:
-        writer = Writer()
+        encoder = DefaultEncoder()
         for record in self._defined.values():
             for name, field in record.fields.items():
                 try:
                     if "default" in field.properties:
-                        writer.encode_value(field.type, field.properties["default"], plain=True)
+                        encoder.encode_default(field)
                 except PayloadError as error:
                     raise InvalidSchemaError(
                         f"field {shorten_text(name)} of {shorten_text(record.name)}: the default does not fit the type "

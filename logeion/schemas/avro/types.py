@@ -7,6 +7,7 @@ from typing import Any
 
 PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 NAMED = ("record", "enum", "fixed")
+CONTAINERS = ("record", "array", "map")
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -41,3 +42,8 @@ class Field:
     type: Type
     aliases: list[str]
     properties: dict[str, Any]  # all else: default, doc, order
+
+
+def is_ambiguous_union(union: Type) -> bool:
+    """Whether a value in JSON needs its branch's name. ``["null", X]`` does not."""
+    return sum(branch.kind != "null" for branch in union.inner) > 1

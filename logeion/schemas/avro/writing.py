@@ -1,131 +1,103 @@
-"""Writes a value from JSON as an Avro payload. Pure.
+"""The writer of Avro's binary form: one function for each part of a value, built once. Pure.
 
-A union takes the bare value, which goes to the first branch that fits, or ``{"branch": value}``.
+Its users say how a value is taken apart: ``from_json.py`` for JSON values, and the client for objects.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
 
-from ..errors import PayloadError, format_json_preview, shorten_text
-from ..limits import PAYLOAD_DEPTH_MAX, Budget
-from .binary import encode_array_or_map, encode_primitive
-from .logical import parse_logical_value
-from .reading import is_ambiguous_union
-from .types import Type
+from .binary import Write, encode_primitive, try_write_doubles, write_double, write_long
 
-_KEY = Type("string")
-_BITS = {"int": 32, "long": 64}
-_NOT_FINITE = ("NaN", "Infinity", "-Infinity")
+# Takes an error, and the field's key, the map's key or the item's index. Gives the error that names this place.
+Locate = Callable[[Exception, str | int], Exception]
+Fields = Sequence[tuple[str, Write]]
 
 
-class Writer:
-    """Writes values. A default knows no logical types and no names of branches, so it is written as ``plain``."""
+class Branch(NamedTuple):
+    """A branch of a union, with its encoded index."""
 
-    def __init__(self) -> None:
-        self._tried: dict[tuple[Type, int, bool], tuple[Any, bytes | PayloadError]] = {}
-        self._defaults = Budget("filling in the defaults", "give the nested records smaller defaults")
+    prefix: bytes
+    write: Write
 
-    def encode_value(self, node: Type, value: Any, plain: bool = False, depth: int = 0) -> bytes:
-        if plain:
-            self._defaults.spend()
-        if node.kind == "union":
-            return self._encode_union(node, value, plain, depth)
-        if node.kind not in ("record", "array", "map"):
-            return _encode_scalar(node, value if plain or not node.properties else parse_logical_value(node, value))
-        if depth >= PAYLOAD_DEPTH_MAX:
-            raise PayloadError(f"the value is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
-        expected: type[Any] = list if node.kind == "array" else dict
-        if not isinstance(value, expected):
-            raise _type_mismatch_error(node, value)
-        if node.kind == "record":
-            return self._encode_record(node, value, plain, depth + 1)
-        parts = []
-        for key, item in enumerate(value) if node.kind == "array" else value.items():
-            prefix = _encode_scalar(_KEY, key) if node.kind == "map" else b""
-            parts.append(prefix + self._encode_child(key, node.inner[0], item, plain, depth + 1))
-        return encode_array_or_map(parts)
 
-    def _encode_child(self, step: str | int, node: Type, value: Any, plain: bool, depth: int) -> bytes:
-        try:
-            return self.encode_value(node, value, plain, depth)
-        except PayloadError as error:
-            raise error.prepend_path(step) from None
+def number_branches(writers: Sequence[Write]) -> list[Branch]:
+    return [Branch(encode_primitive("long", index), write) for index, write in enumerate(writers)]
 
-    def _encode_record(self, node: Type, value: dict[str, Any], plain: bool, depth: int) -> bytes:
-        for name in () if plain else value:
-            if name not in node.fields:
-                raise PayloadError(f"{shorten_text(node.name)} has no such field").prepend_path(str(name))
-        parts = []
-        for name, field in node.fields.items():
-            if name in value:
-                parts.append(self._encode_child(name, field.type, value[name], plain, depth))
-            elif "default" in field.properties:
-                parts.append(self._encode_child(name, field.type, field.properties["default"], True, depth))
-            else:
-                raise PayloadError("the field is missing and has no default").prepend_path(name)
-        return b"".join(parts)
 
-    def _encode_union(self, node: Type, value: Any, plain: bool, depth: int) -> bytes:
-        tries = [(position, value) for position in range(len(node.inner))]
-        if not plain and isinstance(value, dict) and len(value) == 1:
-            named = [
-                (position, value[branch.branch_name])
-                for position, branch in enumerate(node.inner)
-                if branch.branch_name in value
-            ]
-            # With one real branch the bare value comes first, because that is how such a union is printed.
-            tries = named + tries if is_ambiguous_union(node) else tries + named
-        errors = []
-        for position, inner in tries:
-            outcome = self._try_write_branch(node.inner[position], inner, plain, depth)
-            if isinstance(outcome, bytes):
-                return encode_primitive("long", position) + outcome
-            if node.inner[position].kind != "null":
-                errors.append(outcome)
-        best = max(errors, key=lambda error: len(error.field), default=None)
-        if best is not None and (best.field or len(errors) == 1):
-            raise PayloadError(best.reason, best.field)
-        raise PayloadError(
-            f"{format_json_preview(value)} fits none of "
-            f"{shorten_text(', '.join(b.branch_name for b in node.inner), 200)}"
-        )
+def union_writer(by_class: Mapping[type, Branch], choose_branch: Callable[[Any, Any], Branch]) -> Write:
+    """``choose_branch`` takes the output and a value whose class does not decide. It may raise."""
+    find = {kind: tuple(branch) for kind, branch in by_class.items()}.get  # a plain tuple is unpacked faster
 
-    def _try_write_branch(self, branch: Type, value: Any, plain: bool, depth: int) -> bytes | PayloadError:
-        """Remembers each outcome: otherwise nested unions of records would take exponential time."""
-        key = (branch, id(value), plain)
-        if key not in self._tried:
+    def write(out: bytearray, value: Any) -> None:
+        branch: Any = find(type(value)) or choose_branch(out, value)
+        prefix, write_branch = branch
+        out += prefix
+        write_branch(out, value)
+
+    return write
+
+
+def record_writer(fields_for: Callable[[Any], Fields], get: Callable[[Any, str], Any], locate: Locate) -> Write:
+    """``fields_for`` checks a value, and gives the key and the writer of each field. ``get`` takes value and key."""
+
+    def write(out: bytearray, value: Any) -> None:
+        for key, write_field in fields_for(value):
             try:
-                self._tried[key] = value, self.encode_value(branch, value, plain, depth)
-            except PayloadError as error:
-                self._tried[key] = value, error
-        return self._tried[key][1]
+                write_field(out, get(value, key))
+            except (TypeError, ValueError) as error:
+                raise locate(error, key) from None
+
+    return write
 
 
-def _encode_scalar(node: Type, value: Any) -> bytes:
-    kind = node.kind
-    try:
-        if (kind == "null" and value is None) or (kind == "boolean" and isinstance(value, bool)):
-            return encode_primitive(kind, value)
-        if kind in _BITS and type(value) is int and max(value, ~value).bit_length() < _BITS[kind]:
-            return encode_primitive("long", value)
-        if kind in ("float", "double") and (type(value) is int or isinstance(value, float) or value in _NOT_FINITE):
-            return encode_primitive(kind, float(value))
-        if kind == "enum" and isinstance(value, str) and value in node.symbols:
-            return encode_primitive("long", node.symbols[value])
-        if kind in ("string", "bytes", "fixed") and isinstance(value, str | bytes):
-            raw = value.encode("utf-8" if kind == "string" else "latin-1") if isinstance(value, str) else value
-            if kind != "fixed":
-                return encode_primitive("bytes", raw)
-            if len(raw) == node.size:
-                return raw
-    except OverflowError, UnicodeEncodeError:
-        pass
-    raise _type_mismatch_error(node, value)
+def array_writer(
+    classes: tuple[type, ...], refuse: Callable[[Any], Exception], write_item: Write, locate: Locate | None = None
+) -> Write:
+    """``refuse`` gives the error for a value that is of none of the ``classes``."""
+    is_of_doubles = write_item is write_double
+
+    def write(out: bytearray, items: Any) -> None:
+        if not isinstance(items, classes):
+            raise refuse(items)
+        listed: Any = items
+        if listed:
+            write_long(out, len(listed))
+            if not (is_of_doubles and try_write_doubles(out, listed)):
+                for item in listed:
+                    try:
+                        write_item(out, item)
+                    except (TypeError, ValueError) as error:
+                        # Counting only now spares all other items that work. The same object would have failed earlier.
+                        index = next(index for index, each in enumerate(listed) if each is item)
+                        raise (locate(error, index) if locate else error) from None
+        out.append(0)
+
+    return write
 
 
-def _type_mismatch_error(node: Type, value: Any) -> PayloadError:
-    if node.kind == "enum":
-        return PayloadError(f"{format_json_preview(value)} is none of {shorten_text(', '.join(node.symbols), 200)}")
-    size = f" of {node.size} bytes" if node.kind == "fixed" else ""
-    return PayloadError(f"{format_json_preview(value)} is no {node.kind}{size}")
+def map_writer(
+    classes: tuple[type, ...],
+    refuse: Callable[[Any], Exception],
+    write_key: Write,
+    write_item: Write,
+    locate: Locate | None = None,
+) -> Write:
+    """``refuse`` gives the error for a value that is of none of the ``classes``."""
+
+    def write(out: bytearray, items: Any) -> None:
+        if not isinstance(items, classes):
+            raise refuse(items)
+        entries: Any = items
+        if entries:
+            write_long(out, len(entries))
+            for key, item in entries.items():
+                write_key(out, key)
+                try:
+                    write_item(out, item)
+                except (TypeError, ValueError) as error:
+                    raise (locate(error, key) if locate else error) from None
+        out.append(0)
+
+    return write

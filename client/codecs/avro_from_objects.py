@@ -1,4 +1,4 @@
-"""Writes objects in Avro's binary form, by one function for each part of a shape. Pure."""
+"""Has Avro's writer take objects of a shape. Pure."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ from datetime import date, datetime
 from functools import partial
 from typing import Any
 
-from logeion.schemas.avro.binary import (
-    WRITERS,
-    Write,
-    try_write_doubles,
-    write_double,
-    write_long,
-    write_string,
-    wrong_type_error,
-)
+from logeion.schemas.avro.binary import WRITERS, Write, write_long, write_string, wrong_type_error
 from logeion.schemas.avro.logical import FROM_TIME, Convert, decimal_to_bytes
+from logeion.schemas.avro.writing import (
+    Branch,
+    Fields,
+    array_writer,
+    map_writer,
+    number_branches,
+    record_writer,
+    union_writer,
+)
 
 from .shapes import Array, Choice, Enum, Map, Record, Scalar, Shape
 
@@ -43,9 +44,11 @@ def _build_writer(shape: Shape, records: dict[Record, Write]) -> Write:
         case Enum():
             return _enum_writer(shape)
         case Array():
-            return _array_writer(_build_writer(shape.item, records))
+            refuse = partial(wrong_type_error, "a list")
+            return array_writer((list, tuple, set, frozenset), refuse, _build_writer(shape.item, records))
         case Map():
-            return _map_writer(_build_writer(shape.item, records))
+            refuse = partial(wrong_type_error, "a dict")
+            return map_writer((dict, Mapping), refuse, write_string, _build_writer(shape.item, records))
         case Choice():
             return _union_writer(shape, [_build_writer(branch, records) for branch in shape.branches])
         case Record():
@@ -92,61 +95,30 @@ def _enum_writer(shape: Enum) -> Write:
     return write
 
 
-def _array_writer(write_item: Write) -> Write:
-    def write(out: bytearray, items: Any) -> None:
-        if not isinstance(items, (list, tuple, set, frozenset)):
-            raise wrong_type_error("a list", items)
-        if items:
-            write_long(out, len(items))
-            if write_item is not write_double or not try_write_doubles(out, items):
-                for item in items:
-                    write_item(out, item)
-        out.append(0)
-
-    return write
-
-
-def _map_writer(write_item: Write) -> Write:
-    def write(out: bytearray, items: Any) -> None:
-        if type(items) is not dict and not isinstance(items, Mapping):
-            raise wrong_type_error("a dict", items)
-        if items:
-            write_long(out, len(items))
-            for key, item in items.items():
-                write_string(out, key)
-                write_item(out, item)
-        out.append(0)
-
-    return write
-
-
 def _union_writer(shape: Choice, writers: list[Write]) -> Write:
-    numbers = {branch.kind: number for number, branch in enumerate(shape.branches)}
+    branches = number_branches(writers)
+    by_class = {each.kind: branch for each, branch in zip(shape.branches, branches, strict=True)}
 
-    def write(out: bytearray, value: Any) -> None:
-        number = numbers.get(type(value))
-        if number is None and (number := shape.branch_index_for(value)) is None:
-            raise wrong_type_error(" or ".join(kind.__name__ for kind in numbers), value)
-        write_long(out, number)
-        writers[number](out, value)
+    def choose_branch(out: bytearray, value: Any) -> Branch:
+        if (index := shape.branch_index_for(value)) is None:
+            raise wrong_type_error(" or ".join(kind.__name__ for kind in by_class), value)
+        return branches[index]
 
-    return write
+    return union_writer(by_class, choose_branch)
 
 
 def _record_writer(shape: Record, records: dict[Record, Write]) -> Write:
     kind = shape.kind
     fields: list[tuple[str, Write]] = []
 
-    def write(out: bytearray, value: Any) -> None:
+    def fields_for(value: Any) -> Fields:
         if not isinstance(value, kind):
             raise wrong_type_error(kind.__name__, value)
-        for attribute, write_field in fields:
-            try:
-                write_field(out, getattr(value, attribute))
-            except (TypeError, ValueError) as cause:
-                error = TypeError if isinstance(cause, TypeError) else ValueError
-                raise error(f"{kind.__name__}.{attribute}: {cause}") from None
+        return fields
 
-    records[shape] = write  # before the fields, which may contain this record
+    def locate(cause: Exception, attribute: str | int) -> Exception:
+        return (TypeError if isinstance(cause, TypeError) else ValueError)(f"{kind.__name__}.{attribute}: {cause}")
+
+    records[shape] = record_writer(fields_for, getattr, locate)  # before the fields, which may contain this record
     fields += [(field.attribute, _build_writer(field.shape, records)) for field in shape.fields]
-    return write
+    return records[shape]
