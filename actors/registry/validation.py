@@ -72,6 +72,7 @@ class CheckBatch:
         for schema_id, sources in self.schemas.items():
             if (schema := _try_parse_schema(sources)) is None:
                 return None
+            schema.prepare_validation()
             schemas[schema_id] = schema
 
         def check_payload(part: str, data: memoryview, header: memoryview | None) -> None:

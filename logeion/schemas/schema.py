@@ -122,6 +122,9 @@ class Schema(ABC):
     def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
         """The payload for a value from JSON. Raises PayloadError."""
 
+    def prepare_validation(self) -> None:  # noqa: B027
+        """Does the work that the first ``validate_payload`` would do once, so that no payload is charged for it."""
+
     def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
         """Raises PayloadError unless the payload fits."""
         self.decode(payload, indexes)

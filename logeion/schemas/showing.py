@@ -3,19 +3,30 @@
 from __future__ import annotations
 
 import json
+import re
 from difflib import SequenceMatcher
 from typing import Any
+
+import msgspec
 
 WIDTH = 100
 # The unchanged lines that are shown around a change.
 CONTEXT = 3
 
-_encode = json.JSONEncoder(ensure_ascii=False).encode
+_encode = msgspec.json.Encoder().encode
+# All digits become one, so that the pattern below begins with a fixed text. That is much faster to find.
+_SIMPLIFIED = bytes.maketrans(b"123456789-]}", b"0000000000,,")
+_find_exponent = re.compile(rb"0e0+(?:,|\Z)").search
+_find_tiny_number = re.compile(rb"0\.00000*[1-9]").search
 
 
 def format_decoded_json(value: Any) -> str:
-    """A decoded key or value, as the commands and the console show it and search it."""
-    return _encode(value)
+    """A decoded key or value, as the commands and the console show it and search it. It has no NaN and no infinity."""
+    text = _encode(value)
+    if _find_tiny_number(text) or _find_exponent(text.translate(_SIMPLIFIED)):
+        # msgspec is much faster, but it writes 1e16 and 0.00001 for Python's 1e+16 and 1e-05.
+        return json.dumps(value, ensure_ascii=False)
+    return msgspec.json.format(text, indent=0).decode()
 
 
 def format_schema_lines(format: str, text: str) -> list[str]:

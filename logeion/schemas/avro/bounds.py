@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from math import inf
 from typing import NamedTuple
 
 from ..limits import PAYLOAD_DEPTH_MAX, VALUES_WITHOUT_BYTES_MAX
-from .types import CONTAINERS, Type
+from .types import CONTAINERS, Type, sharing_key
 
 # A byte can be the only one of several nested records, and can have nulls as its neighbours.
 VALUES_PER_BYTE = 8
@@ -25,16 +26,16 @@ _UNBOUNDED = _Bounds(inf, inf, inf)
 
 def can_reach_limits(root: Type) -> bool:
     """False for most schemas: those that are not recursive, and in which the bytes of each item allow its values."""
-    known: dict[Type, _Bounds] = {}
+    known: dict[Hashable, _Bounds] = {}
 
     def measure_type(node: Type, level: int) -> _Bounds:
-        if node not in known:
-            known[node] = _UNBOUNDED  # for a record that contains itself
+        if (key := sharing_key(node)) not in known:
+            known[key] = _UNBOUNDED  # for a record that contains itself
             if level <= PAYLOAD_DEPTH_MAX:
                 inner = node.inner or [field.type for field in node.fields.values()]
                 level += node.kind in CONTAINERS
-                known[node] = _combine_bounds(node, [measure_type(part, level) for part in inner])
-        return known[node]
+                known[key] = _combine_bounds(node, [measure_type(part, level) for part in inner])
+        return known[key]
 
     bounds = measure_type(root, 0)
     return bounds.depth > PAYLOAD_DEPTH_MAX or bounds.values > VALUES_WITHOUT_BYTES_MAX

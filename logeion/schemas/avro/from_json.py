@@ -5,7 +5,7 @@ A union takes the bare value, which goes to the first branch that fits, or ``{"b
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import cache, cached_property, partial
 from types import NoneType
 from typing import Any
@@ -16,7 +16,7 @@ from ..limits import PAYLOAD_DEPTH_MAX, Budget
 from .binary import WRITERS, Write, write_long
 from .bounds import can_reach_limits
 from .logical import build_logical_parser
-from .types import CONTAINERS, Field, Type, is_ambiguous_union
+from .types import CONTAINERS, Field, Type, is_ambiguous_union, sharing_key
 from .writing import Branch, Fields, array_writer, map_writer, number_branches, record_writer, union_writer
 
 _NOT_FINITE = ("NaN", "Infinity", "-Infinity")
@@ -80,15 +80,15 @@ class _JsonWriters:
         self._is_for_defaults = of_defaults is None
         self._of_defaults = of_defaults or self
         self._counts = counts
-        self._built: dict[Type, Write] = {}
+        self._built: dict[Hashable, Write] = {}
 
     def build_writer(self, node: Type) -> Write:
-        if node not in self._built:
+        if (key := sharing_key(node)) not in self._built:
             write = self._build_unguarded_writer(node)
             if self._counts and node.kind in CONTAINERS:
                 write = _depth_guard(write)
-            self._built[node] = _budget_guard(write) if self._is_for_defaults else write
-        return self._built[node]
+            self._built[key] = _budget_guard(write) if self._is_for_defaults else write
+        return self._built[key]
 
     def _build_unguarded_writer(self, node: Type) -> Write:
         refuse = partial(_type_mismatch_error, node)

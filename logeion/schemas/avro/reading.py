@@ -6,22 +6,20 @@ A ``Target`` says what the values become: JSON values in ``to_json.py``, and obj
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..errors import PayloadError
 from .binary import READERS, Read, read_doubles, read_fixed, read_long, read_string, read_union_or_enum_index
 from .logical import Convert
-from .types import Type
+from .types import Type, sharing_key
 
 # Takes an error, and the field's key, the map's key or the item's index. Gives the error that names this place.
 Locate = Callable[[ValueError, str | int], Exception]
 
 
-@dataclass(frozen=True, slots=True)
-class Part[Wanted]:
+class Part[Wanted](NamedTuple):
     """A field, a branch, or the items of an array or a map. A field without a ``key`` is read and dropped."""
 
     written: Type
@@ -30,8 +28,7 @@ class Part[Wanted]:
     convert: Convert | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Plan[Wanted]:
+class Plan[Wanted](NamedTuple):
     """How one type is read. Left alone, a record and a map give a dict, an array a list, and an enum its symbol."""
 
     parts: Sequence[Part[Wanted]] = ()
@@ -56,18 +53,16 @@ class Target[Wanted](ABC):
 
 
 def build_reader[Wanted](target: Target[Wanted], written: Type, wanted: Wanted) -> Read:
-    named: dict[tuple[Type, Wanted], Read] = {}
+    built: dict[tuple[Hashable, Wanted], Read] = {}
     # Fields are built later, because a record may contain itself, or begin a chain that is longer than the stack.
     unfilled: list[tuple[list[tuple[str, Read]], Sequence[Part[Wanted]]]] = []
 
     def build_part(part: Part[Wanted]) -> Read:
-        read = named.get((part.written, part.wanted))
-        if read is None:
-            plan = target.plan_reading(part.written, part.wanted)
-            read = target.guard_reader(part.written, converting_reader(build_type(part.written, plan), plan.convert))
-            if part.written.name:
-                named[part.written, part.wanted] = read
-        return converting_reader(read, part.convert)
+        node, key = part.written, (sharing_key(part.written), part.wanted)
+        if key not in built:
+            plan = target.plan_reading(node, part.wanted)
+            built[key] = target.guard_reader(node, converting_reader(build_type(node, plan), plan.convert))
+        return converting_reader(built[key], part.convert)
 
     def build_type(node: Type, plan: Plan[Wanted]) -> Read:
         if plan.refusal:

@@ -57,6 +57,9 @@ class AvroSchema(Schema):
     def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
         return self._decoder(self.with_length_prefix(payload))
 
+    def prepare_validation(self) -> None:
+        _ = self._validator
+
     def validate_payload(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
         self._validator(self.with_length_prefix(payload))
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from functools import cache
 from typing import Any
 
 from ..errors import PayloadError, locate_error
@@ -21,16 +20,16 @@ from .types import CONTAINERS, Type, is_ambiguous_union
 
 def build_json_decoder(root: Type, keep: bool) -> Callable[[bytes], Any]:
     """Without ``keep`` a payload is only checked, and no array or map is built. The function raises PayloadError."""
-    counting_reader = cache(lambda: build_reader(_JsonValues(keep, counts=True), root, None))
+    read_counting = build_reader(_JsonValues(keep, counts=True), root, True)
 
     def decode_counting(payload: bytes) -> Any:
         counted = _CountedPayload(payload)
         counted.values_left = VALUES_WITHOUT_BYTES_MAX + VALUES_PER_BYTE * len(payload)
-        return read_whole_payload(counting_reader(), counted)
+        return read_whole_payload(read_counting, counted)
 
     if can_reach_limits(root):
         return decode_counting
-    read = build_reader(_JsonValues(keep, counts=False), root, None)
+    read = build_reader(_JsonValues(keep, counts=False), root, True)
 
     def decode(payload: bytes) -> Any:
         try:
@@ -53,28 +52,35 @@ class _CountedPayload(bytes):
             raise PayloadError(f"{count:,} items are announced, more than the payload can hold")
 
 
-class _JsonValues(Target[None]):
+class _JsonValues(Target[bool]):
+    """What is wanted of a part is whether it converts its own value."""
+
     def __init__(self, keep: bool, counts: bool) -> None:
         self._keep = keep
         self._counts = counts
 
-    def plan_reading(self, written: Type, wanted: None) -> Plan[None]:
+    def plan_reading(self, written: Type, wanted: bool) -> Plan[bool]:
         match written.kind:
             case "record":
                 return Plan(
-                    [Part(field.type, None, name) for name, field in written.fields.items()], locate=locate_error
+                    [Part(field.type, True, name) for name, field in written.fields.items()], locate=locate_error
                 )
             case "array" | "map":
-                check = _CountedPayload.check_count if self._counts else None
+                # Doubles that need no call of their own are read all at once.
+                is_of_doubles = self._keep and written.kind == "array" and written.inner[0].kind == "double"
                 return Plan(
-                    [Part(written.inner[0], None)], locate=locate_error, check_count=check, keeps_items=self._keep
+                    [Part(written.inner[0], not is_of_doubles)],
+                    convert=_doubles_for_json if is_of_doubles else None,
+                    locate=locate_error,
+                    check_count=_CountedPayload.check_count if self._counts else None,
+                    keeps_items=self._keep,
                 )
             case "union":
                 named = self._keep and is_ambiguous_union(written)
                 return Plan(
-                    [Part(each, None, convert=_branch_namer(each) if named else None) for each in written.inner]
+                    [Part(each, True, convert=_branch_namer(each) if named else None) for each in written.inner]
                 )
-        convert = _scalar_converter(written) if self._keep else None
+        convert = _scalar_converter(written) if self._keep and wanted else None
         if written.kind == "int":
             return Plan(convert=_check_int if convert is None else lambda number: convert(_check_int(number)))
         return Plan(convert=convert)
@@ -119,6 +125,10 @@ def _double_for_json(number: float) -> float | str:
     if math.isfinite(number):
         return number
     return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
+
+
+def _doubles_for_json(numbers: list[float]) -> list[Any]:
+    return numbers if math.isfinite(sum(numbers)) else [*map(_double_for_json, numbers)]
 
 
 def _float_for_json(number: float) -> float | str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -42,6 +43,13 @@ class Field:
     type: Type
     aliases: list[str]
     properties: dict[str, Any]  # all else: default, doc, order
+
+
+def sharing_key(node: Type) -> Hashable:
+    """Is equal for types that can share a function, such as the many ``["null", "string"]`` of a wide record."""
+    if node.name or node.properties:
+        return node
+    return (node.kind, *map(sharing_key, node.inner)) if node.inner else node.kind
 
 
 def is_ambiguous_union(union: Type) -> bool:
