@@ -119,6 +119,7 @@ def _record_writer(shape: Record, records: dict[Record, Write]) -> Write:
     def locate(cause: Exception, attribute: str | int) -> Exception:
         return (TypeError if isinstance(cause, TypeError) else ValueError)(f"{kind.__name__}.{attribute}: {cause}")
 
-    records[shape] = record_writer(fields_for, getattr, locate)  # before the fields, which may contain this record
+    # It is noted before the fields are built, because they may contain this record.
+    records[shape] = record_writer(fields_for, getattr, locate, kind, fields)
     fields += [(field.attribute, _build_writer(field.shape, records)) for field in shape.fields]
     return records[shape]

@@ -6,6 +6,7 @@ A ``Target`` says what the values become: JSON values in ``to_json.py``, and obj
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
@@ -36,7 +37,7 @@ class Plan[Wanted](NamedTuple):
     make: Callable[..., Any] | None = None  # takes a record's fields as keyword arguments
     locate: Locate | None = None
     check_count: Callable[[Any, int], None] | None = None  # takes the payload, and the items that a block announces
-    keeps_items: bool = True
+    keeps_items: bool = True  # without it an array or a map takes no memory, and its value means nothing
     refusal: str = ""  # fails each payload that has a value of this type
 
 
@@ -155,8 +156,7 @@ def collection_reader(kind: str, read_item: Read, plan: Plan[Any]) -> Read:
     is_of_doubles = read_item is READERS["double"] and keeps_items and not is_map
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
-        items: Any = {} if is_map else []
-        step: str | int
+        items: Any = {} if is_map else [] if keeps_items else deque(maxlen=0)
         done = 0
         while True:
             count, at = read_long(data, at)
@@ -170,20 +170,20 @@ def collection_reader(kind: str, read_item: Read, plan: Plan[Any]) -> Read:
             start = at
             if is_of_doubles:
                 at = read_doubles(data, at, count, items)
+            elif is_map:
+                for _ in range(count):
+                    key, at = read_string(data, at)
+                    try:
+                        items[key if keeps_items else ""], at = read_item(data, at)
+                    except ValueError as error:
+                        raise (locate(error, key) if locate else error) from None
             else:
-                for step in range(done, done + count):
-                    if is_map:
-                        step, at = read_string(data, at)
+                for index in range(done, done + count):
                     try:
                         item, at = read_item(data, at)
                     except ValueError as error:
-                        raise (locate(error, step) if locate else error) from None
-                    if not keeps_items:
-                        continue
-                    if is_map:
-                        items[step] = item
-                    else:
-                        items.append(item)
+                        raise (locate(error, index) if locate else error) from None
+                    items.append(item)
             done += count
             if size is not None and size != at - start:
                 raise PayloadError(f"a block announces {size:,} bytes and has {at - start:,}")

@@ -5,7 +5,7 @@ Its users say how a value is taken apart: ``from_json.py`` for JSON values, and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from .binary import Write, encode_primitive, try_write_doubles, write_double, write_long
@@ -39,11 +39,17 @@ def union_writer(by_class: Mapping[type, Branch], choose_branch: Callable[[Any, 
     return write
 
 
-def record_writer(fields_for: Callable[[Any], Fields], get: Callable[[Any, str], Any], locate: Locate) -> Write:
-    """``fields_for`` checks a value, and gives the key and the writer of each field. ``get`` takes value and key."""
+def record_writer(
+    fields_for: Callable[[Any], Fields],
+    get: Callable[[Any, str], Any],
+    locate: Locate,
+    usual_class: type | None = None,
+    usual_fields: Fields = (),
+) -> Write:
+    """``fields_for`` checks a value that is not of the usual class, and gives the key and the writer of each field."""
 
     def write(out: bytearray, value: Any) -> None:
-        for key, write_field in fields_for(value):
+        for key, write_field in usual_fields if type(value) is usual_class else fields_for(value):
             try:
                 write_field(out, get(value, key))
             except (TypeError, ValueError) as error:
@@ -58,23 +64,26 @@ def array_writer(
     """``refuse`` gives the error for a value that is of none of the ``classes``."""
     is_of_doubles = write_item is write_double
 
-    def write(out: bytearray, items: Any) -> None:
-        if not isinstance(items, classes):
-            raise refuse(items)
-        listed: Any = items
-        if listed:
-            write_long(out, len(listed))
-            if not (is_of_doubles and try_write_doubles(out, listed)):
-                for item in listed:
-                    try:
+    def write(out: bytearray, value: Any) -> None:
+        if not isinstance(value, classes):
+            raise refuse(value)
+        items: Any = value
+        if items:
+            write_long(out, len(items))
+            if not (is_of_doubles and try_write_doubles(out, items)):
+                try:
+                    for item in items:
                         write_item(out, item)
-                    except (TypeError, ValueError) as error:
-                        # Counting only now spares all other items that work. The same object would have failed earlier.
-                        index = next(index for index, each in enumerate(listed) if each is item)
-                        raise (locate(error, index) if locate else error) from None
+                except (TypeError, ValueError) as error:
+                    raise (locate(error, _index_of(item, items)) if locate else error) from None
         out.append(0)
 
     return write
+
+
+def _index_of(failed: object, items: Iterable[object]) -> int:
+    """Counting only after a failure spares all other arrays that work. The same object would have failed earlier."""
+    return next(index for index, item in enumerate(items) if item is failed)
 
 
 def map_writer(
@@ -86,10 +95,10 @@ def map_writer(
 ) -> Write:
     """``refuse`` gives the error for a value that is of none of the ``classes``."""
 
-    def write(out: bytearray, items: Any) -> None:
-        if not isinstance(items, classes):
-            raise refuse(items)
-        entries: Any = items
+    def write(out: bytearray, value: Any) -> None:
+        if not isinstance(value, classes):
+            raise refuse(value)
+        entries: Any = value
         if entries:
             write_long(out, len(entries))
             for key, item in entries.items():
