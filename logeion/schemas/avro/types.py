@@ -11,7 +11,7 @@ NAMED = ("record", "enum", "fixed")
 CONTAINERS = ("record", "array", "map")
 
 
-@dataclass(eq=False, repr=False, slots=True)
+@dataclass(eq=False, repr=False, slots=True, weakref_slot=True)
 class Type:
     kind: str  # one of PRIMITIVES or NAMED, "array", "map" or "union"
     name: str = ""  # the full name of a named type
@@ -46,10 +46,15 @@ class Field:
 
 
 def sharing_key(node: Type) -> Hashable:
-    """Is equal for types that can share a function, such as the many ``["null", "string"]`` of a wide record."""
+    """Is equal for types that can share a function, such as the many ``["null", "string"]`` of a wide record.
+
+    It looks only one level down. Otherwise the keys of nested types would take time by the square of their depth.
+    """
     if node.name or node.properties:
         return node
-    return (node.kind, *map(sharing_key, node.inner)) if node.inner else node.kind
+    if not node.inner:
+        return node.kind
+    return node.kind, *[part if part.inner else sharing_key(part) for part in node.inner]
 
 
 def is_ambiguous_union(union: Type) -> bool:
