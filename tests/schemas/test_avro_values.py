@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import io
 import json
 import math
+import tracemalloc
+import weakref
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from random import Random
@@ -201,3 +204,24 @@ def test_a_branch_beyond_the_first_byte_is_read() -> None:
     for index in (63, 64):
         assert schema.encode({f"R{index}": {}}) == encode_uvarint(2 * index)
         assert schema.decode(encode_uvarint(2 * index)) == {f"R{index}": {}}
+
+
+def test_schemas_share_the_readers_of_a_reference_and_do_not_keep_it_alive() -> None:
+    wide = avro(record("Wide", **{f"f{index}": ["null", record(f"R{index}", a="int")] for index in range(200)}))
+    assert isinstance(wide, AvroSchema)
+    first, second = (avro(record(name, w=["null", "string", "Wide"]), wide=wide) for name in ("A", "B"))
+    sizes = []
+    tracemalloc.start()
+    try:
+        for schema in (first, second):
+            tracemalloc.clear_traces()
+            assert schema.decode(b"\4" + bytes(200)) == {"w": {"Wide": dict.fromkeys(wide.root.fields)}}
+            gc.collect()
+            sizes.append(tracemalloc.get_traced_memory()[0])
+    finally:
+        tracemalloc.stop()
+    assert sizes[1] < sizes[0] / 10
+    root = weakref.ref(wide.root)
+    del wide, first, second, schema
+    gc.collect()
+    assert root() is None

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, MutableMapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -53,13 +53,18 @@ class Target[Wanted](ABC):
         return read
 
 
-def build_reader[Wanted](target: Target[Wanted], written: Type, wanted: Wanted) -> Read:
+def build_reader[Wanted](
+    target: Target[Wanted], written: Type, wanted: Wanted, records: MutableMapping[Type, Read] | None = None
+) -> Read:
+    """``records`` has the readers of earlier calls, and gets the new ones. It needs a target with one plan a record."""
     built: dict[tuple[Hashable, Wanted], Read] = {}
     # Fields are built later, because a record may contain itself, or begin a chain that is longer than the stack.
     unfilled: list[tuple[list[tuple[str, Read]], Sequence[Part[Wanted]]]] = []
 
     def build_part(part: Part[Wanted]) -> Read:
         node, key = part.written, (sharing_key(part.written), part.wanted)
+        if records and node in records:
+            return converting_reader(records[node], part.convert)
         if key not in built:
             plan = target.plan_reading(node, part.wanted)
             built[key] = target.guard_reader(node, converting_reader(build_type(node, plan), plan.convert))
@@ -87,6 +92,8 @@ def build_reader[Wanted](target: Target[Wanted], written: Type, wanted: Wanted) 
     while unfilled:
         fields, parts = unfilled.pop()
         fields += [(part.key, build_part(part)) for part in parts]
+    if records is not None:  # only now, because another thread may call them at once
+        records.update({key: each for (key, _), each in built.items() if isinstance(key, Type) and key.fields})
     return read
 
 

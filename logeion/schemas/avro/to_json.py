@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from ..errors import PayloadError, locate_error
 from ..limits import PAYLOAD_DEPTH_MAX, VALUES_WITHOUT_BYTES_MAX
@@ -17,10 +18,16 @@ from .logical import Convert, build_logical_formatter
 from .reading import Part, Plan, Target, build_reader
 from .types import CONTAINERS, Type, is_ambiguous_union
 
+# By ``keep`` and ``counts``: the reader of each record. Caches of schemas are limited by the size of their texts, so
+# small schemas that reference a large one must share its readers.
+_RECORDS: dict[tuple[bool, bool], WeakKeyDictionary[Type, Read]] = {
+    (keep, counts): WeakKeyDictionary() for keep in (False, True) for counts in (False, True)
+}
+
 
 def build_json_decoder(root: Type, keep: bool) -> Callable[[bytes], Any]:
     """Without ``keep`` a payload is only checked, and no array or map is built. The function raises PayloadError."""
-    read_counting = build_reader(_JsonValues(keep, counts=True), root, True)
+    read_counting = build_reader(_JsonValues(keep, counts=True), root, True, _RECORDS[keep, True])
 
     def decode_counting(payload: bytes) -> Any:
         counted = _CountedPayload(payload)
@@ -29,7 +36,7 @@ def build_json_decoder(root: Type, keep: bool) -> Callable[[bytes], Any]:
 
     if can_reach_limits(root):
         return decode_counting
-    read = build_reader(_JsonValues(keep, counts=False), root, True)
+    read = build_reader(_JsonValues(keep, counts=False), root, True, _RECORDS[keep, False])
 
     def decode(payload: bytes) -> Any:
         try:
