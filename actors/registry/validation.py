@@ -72,8 +72,11 @@ class CheckBatch:
         for schema_id, sources in self.schemas.items():
             if (schema := _try_parse_schema(sources)) is None:
                 return None
-            schema.prepare_validation()
             schemas[schema_id] = schema
+        # A schema may have been registered although parsing it takes nearly all of a job's time.
+        signal.setitimer(signal.ITIMER_PROF, CPU_S)
+        for schema in schemas.values():
+            schema.prepare_validation()
 
         def check_payload(part: str, data: memoryview, header: memoryview | None) -> None:
             framed = parse_wire_format(bytes(data), None if header is None else bytes(header))
