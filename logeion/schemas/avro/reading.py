@@ -56,7 +56,7 @@ class Target[Wanted](ABC):
 def build_reader[Wanted](
     target: Target[Wanted], written: Type, wanted: Wanted, records: MutableMapping[Type, Read] | None = None
 ) -> Read:
-    """``records`` has the readers of earlier calls, and gets the new ones. It needs a target with one plan a record."""
+    """``records`` keeps the readers of records between calls. Then ``wanted`` must not change how a record is read."""
     built: dict[tuple[Hashable, Wanted], Read] = {}
     # Fields are built later, because a record may contain itself, or begin a chain that is longer than the stack.
     unfilled: list[tuple[list[tuple[str, Read]], Sequence[Part[Wanted]]]] = []
