@@ -28,6 +28,10 @@ TOTALS_MAX = 10_000
 class Span(Protocol):
     """An operation that has begun. No method raises."""
 
+    @property
+    def keeps_place(self) -> bool:
+        """Whether ``stored`` has an effect. Outside a trace's sample it has none."""
+
     def enter(self) -> None:
         """Makes this the current span of the calling thread or task."""
 

@@ -25,7 +25,7 @@ from ..forks import register_for_fork, used_after_fork_error, warn_close_after_f
 from ..net.cluster import Cluster
 from ..producer.accumulator import Staged
 from ..producer.batches import OutgoingBatch
-from ..producer.deliveries import RecordMetadata, build_record_metadata, end_span
+from ..producer.deliveries import RecordMetadata, SpanEnder, build_record_metadata
 from ..producer.failures import identify_handling, name_record
 from ..producer.producer import Producer as Core
 from ..producer.producer import format_unsent_records
@@ -218,10 +218,6 @@ class _Callback(msgspec.Struct, eq=False, gc=False):
             producer._due.append(self)
 
 
-def _end_span_callback(span: telemetry.Span, future: SendFuture) -> _Notify:
-    return lambda _: end_span(span, future)
-
-
 class Producer:
     """Publishes records. Make one directly, with its own connection, or with ``Client.producer``.
 
@@ -404,7 +400,7 @@ class Producer:
         future, span = SendFuture(self, None, stamp), None
         if telemetry.tracer is not None:  # here, because only the caller's thread knows its current span
             span, headers = telemetry.tracer.send(name, headers)
-            future.attach(_end_span_callback(span, future))  # the loop does not have the future yet
+            future.attach(SpanEnder(span, future))  # the loop does not have the future yet
         self._failures.sent_during = None if sys.exception() is None else identify_handling()
         holds: list[Any] = []
         try:

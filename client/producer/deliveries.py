@@ -7,6 +7,8 @@ import logging
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, Protocol, cast
 
+import msgspec
+
 from logeion.wire.errors import LogeionError
 
 from ..arguments import coerce_argument
@@ -144,17 +146,25 @@ class Outcome(Protocol):
     def result(self) -> RecordMetadata: ...
 
 
-def end_span(span: Span, outcome: Outcome) -> None:
-    """Ends the span of sending a record."""
-    if (error := outcome.peek()) is None:
-        place = outcome.result()
-        span.stored(place.partition, place.offset)
-    span.end(error)
+class SpanEnder(msgspec.Struct, eq=False, gc=False):
+    """A callback that ends the span of sending a record.
+
+    Nothing refers to it once its record is done, so the garbage collector need not visit it.
+    """
+
+    span: Span
+    outcome: Outcome
+
+    def __call__(self, _: object) -> None:
+        if (error := self.outcome.peek()) is None and self.span.keeps_place:
+            place = self.outcome.result()
+            self.span.stored(place.partition, place.offset)
+        self.span.end(error)
 
 
 def end_span_when_done(delivery: Delivery, span: Span) -> Delivery:
     """The delivery, which ends ``span`` once it is done."""
-    delivery.add_done_callback(lambda done: end_span(span, done))
+    delivery.add_done_callback(SpanEnder(span, delivery))
     return delivery
 
 

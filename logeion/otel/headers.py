@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 from opentelemetry import propagate, trace
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
@@ -55,7 +56,11 @@ def inject_context(headers: Headers, context: Context, ids: trace.SpanContext | 
 
 
 def _has_default_propagators() -> bool:
-    """The list is private to OpenTelemetry. If a release renames it, the propagators do all the work."""
     textmap = propagate.get_global_textmap()
-    kinds = [*map(type, getattr(textmap, "_propagators", ()))]
-    return type(textmap) is CompositePropagator and kinds == _DEFAULT_PROPAGATORS
+    return type(textmap) is CompositePropagator and _is_default_composite(textmap)
+
+
+@lru_cache(maxsize=1)
+def _is_default_composite(textmap: CompositePropagator) -> bool:
+    """The list is private to OpenTelemetry. If a release renames it, the propagators do all the work."""
+    return [*map(type, getattr(textmap, "_propagators", ()))] == _DEFAULT_PROPAGATORS

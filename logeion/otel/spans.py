@@ -9,9 +9,10 @@ import logging
 import os
 import time
 from collections.abc import Sequence
-from functools import lru_cache
-from typing import Any
+from functools import lru_cache, partial
+from typing import Any, ClassVar
 
+import msgspec
 from opentelemetry import context, metrics, trace
 from opentelemetry.context import Context
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
@@ -20,6 +21,7 @@ from logeion.client import telemetry
 from logeion.client.telemetry import ERROR, GROUP, PARTITION, TOPIC, Headers, error_type_label
 
 from .headers import extract_context, inject_context
+from .histograms import Attributes, Series
 
 log: logging.Logger = logging.getLogger("logeion.otel")
 
@@ -27,8 +29,10 @@ SYSTEM = {"messaging.system": "kafka"}
 OFFSET = "messaging.kafka.offset"
 BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10)
 LINKS_MAX = 128  # by default the SDK keeps no more
+SERIES_MAX = 1024
 
-Attributes = dict[str, str | int]
+# A context holds its span under this key. With it, a scope takes one copy of its parent instead of three.
+[_SPAN_KEY] = trace.set_span_in_context(trace.INVALID_SPAN, Context())
 
 
 class Tracer:
@@ -39,20 +43,19 @@ class Tracer:
         self._guard = _Guard()
         self._sampler: tuple[object, bool] = None, False  # the last one seen, and whether it follows parents
         self._times_all = os.environ.get("LOGEION_OTEL_DURATIONS") != "sampled"
-        self._sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
-        self._processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
+        sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
+        processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
+        self._sending = lru_cache(SERIES_MAX)(partial(_create_series, sending, "send"))
+        self._processing = lru_cache(SERIES_MAX)(partial(_create_series, processing, "process"))
 
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
-        current = context.get_current()
-        # Suppressing the instrumentation makes a new context, which is no ``_Scope``.
-        if type(current) is _Scope or is_instrumentation_enabled():
+        if _is_enabled(current := context.get_current()):
             with self._guard:
-                parent, labels = _choose_parent_context(current, headers), _messaging_attributes("send", topic, "")
+                parent, series = _choose_parent_context(current, headers), self._sending(topic)
                 if self._sampler_drops_children(ids := _span_context(parent)):
-                    timer = _Timer(self._sending, labels, self._guard) if self._times_all else _NoSpan()
-                    return timer, inject_context(headers, parent, ids)
-                begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy())
-                span = self._wrap_span(begun, parent, self._sending, labels)
+                    return self._start_timer(series, False), inject_context(headers, parent, ids)
+                begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, series.labels.copy())
+                span = self._wrap_span(begun, parent, series)
                 return span, inject_context(headers, span.context, span.context.ids)
         return _NoSpan(), headers
 
@@ -65,14 +68,11 @@ class Tracer:
     def process(
         self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0
     ) -> telemetry.Span:
-        if is_instrumentation_enabled():
+        if _is_enabled(context.get_current()):
             with self._guard:
                 parent = extract_context(headers)
                 if parent and self._sampler_drops_children(ids := _span_context(parent)):
-                    begun = trace.NonRecordingSpan(ids)
-                    return self._wrap_span(
-                        begun, parent, self._processing, _messaging_attributes("process", topic, group)
-                    )
+                    return self._wrap_span(trace.NonRecordingSpan(ids), parent, self._processing(topic, group))
                 details: Attributes = {PARTITION: str(partition)}
                 if offset >= 0:  # a processor's timer has none
                     details[OFFSET] = offset
@@ -95,16 +95,22 @@ class Tracer:
     def _start_process_span(
         self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes
     ) -> _Span:
-        labels = _messaging_attributes("process", topic, group)
+        series = self._processing(topic, group)
         links = (
             [trace.Link(ids) for ids in map(_span_context, filter(None, origins)) if ids.is_valid] if origins else []
         )
         name = f"process {topic}".rstrip()
-        begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, labels | details, links)
-        return self._wrap_span(begun, parent, self._processing, labels)
+        begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, series.labels | details, links)
+        return self._wrap_span(begun, parent, series)
 
-    def _wrap_span(self, begun: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes) -> _Span:
-        return _Span(begun, parent, durations, labels, self._guard, self._times_all)
+    def _wrap_span(self, begun: trace.Span, parent: Context, series: Series) -> _Span:
+        scope = _Scope({**parent, _SPAN_KEY: begun})
+        scope.ids, scope.outer, scope.ended = begun.get_span_context(), None, False
+        kept = None if type(begun) is trace.NonRecordingSpan else begun
+        return _Span(kept, scope, self._start_timer(series, begun.is_recording()), self._guard)
+
+    def _start_timer(self, series: Series, is_recording: bool) -> _NoSpan:
+        return _Timer(series, self._guard, time.perf_counter()) if self._times_all or is_recording else _NoSpan()
 
     def _sampler_drops_children(self, ids: trace.SpanContext) -> bool:
         """Whether the sampler is sure to drop a child of this span. Such a child keeps its parent's ids."""
@@ -116,6 +122,11 @@ class Tracer:
         if sampler is not self._sampler[0]:
             self._sampler = sampler, _is_parent_based_sampler(sampler)
         return self._sampler[1]
+
+
+def _is_enabled(current: Context) -> bool:
+    """Suppressing the instrumentation makes a new context, which is neither empty nor a ``_Scope``."""
+    return not current or type(current) is _Scope or is_instrumentation_enabled()
 
 
 def _choose_parent_context(current: Context, headers: Headers) -> Context:
@@ -140,26 +151,23 @@ def _is_parent_based_sampler(sampler: Any) -> bool:
 class _Scope(Context):
     """The context of a span. ``outer`` is the one to go back to, once the span is entered."""
 
+    __slots__ = ("ended", "ids", "outer")
+
     ids: trace.SpanContext
-    outer: Context | None = None
-    ended = False
+    outer: Context | None
+    ended: bool
 
 
-class _Span:
-    def __init__(
-        self,
-        span: trace.Span,
-        parent: Context,
-        durations: metrics.Histogram,
-        labels: Attributes,
-        guard: _Guard,
-        times_all: bool,
-    ) -> None:
-        self._guard = guard
-        self._span = None if type(span) is trace.NonRecordingSpan else span  # None: nothing is left to record
-        self.context = _Scope(trace.set_span_in_context(span, parent))
-        self.context.ids = span.get_span_context()
-        self._timer = _Timer(durations, labels, guard) if times_all or span.is_recording() else _NoSpan()
+class _Span(msgspec.Struct, eq=False):
+    # A Struct, because each record makes one, and an ``__init__`` in Python is slow.
+    _span: trace.Span | None  # None: nothing is left to record
+    context: _Scope
+    _timer: _NoSpan
+    _guard: _Guard
+
+    @property
+    def keeps_place(self) -> bool:
+        return self._span is not None
 
     def enter(self) -> None:
         if self.context.outer is None:
@@ -195,8 +203,10 @@ class _Span:
             span.end()
 
 
-class _NoSpan:
+class _NoSpan(msgspec.Struct, eq=False, gc=False):
     """Stands for a span that is suppressed, or could not begin."""
+
+    keeps_place: ClassVar[bool] = False
 
     def enter(self) -> None: ...
 
@@ -208,18 +218,19 @@ class _NoSpan:
 class _Timer(_NoSpan):
     """Records a duration, once. Alone, it stands for an unsampled ``send`` span."""
 
-    def __init__(self, durations: metrics.Histogram, labels: Attributes, guard: _Guard) -> None:
-        self._durations, self._labels, self._guard = durations, labels, guard
-        self._began: float | None = time.perf_counter()
+    _series: Series
+    _guard: _Guard
+    _began: float | None
 
     def end(self, error: BaseException | str | None = None) -> None:
         began, self._began = self._began, None
         if began is not None:
             with self._guard:
-                kind = "" if error is None else error_type_label(error)
-                self._durations.record(
-                    time.perf_counter() - began, self._labels | {ERROR: kind} if kind else self._labels
-                )
+                series, seconds = self._series, time.perf_counter() - began
+                if error is not None and (kind := error_type_label(error)):
+                    series.histogram.record(seconds, series.labels | {ERROR: kind})
+                else:
+                    series.record(seconds)
 
 
 class _Guard:
@@ -245,14 +256,13 @@ def _create_histogram(meter: metrics.Meter, name: str, description: str) -> metr
         return meter.create_histogram(name, "s", description)
 
 
-@lru_cache(maxsize=1024)
-def _messaging_attributes(operation: str, topic: str, group: str) -> Attributes:
+def _create_series(histogram: metrics.Histogram, operation: str, topic: str, group: str = "") -> Series:
     labels: Attributes = {**SYSTEM, "messaging.operation.name": operation, "messaging.operation.type": operation}
     if topic:
         labels[TOPIC] = topic
     if group:
         labels[GROUP] = group
-    return labels
+    return Series(histogram, labels)
 
 
 def _span_context(of: Context) -> trace.SpanContext:
