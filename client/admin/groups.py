@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
 import msgspec
 
 from logeion.wire import apis
-from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVersionError, WireError, for_code
+from logeion.wire.errors import GroupIdNotFoundError, KafkaError, LogeionError, UnsupportedVersionError, WireError, for_code
 
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
+from ..consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
 from ..errors import error_from_code
 from ..net.cluster import Cluster
 from ..permissions import add_missing_permission
@@ -113,26 +115,8 @@ class Groups(AdminBase):
         found = answer.groups[0]
         if found.error_code and found.error_code != GroupIdNotFoundError.code:
             raise add_missing_permission(for_code(found.error_code)(f"group {name!r}"), "DESCRIBE", group=name)
-        if not found.error_code and found.group_state != "Dead":
-            return GroupInfo(
-                name,
-                "classic",
-                found.group_state,
-                found.protocol_data,
-                self._group_calls.coordinators[name],
-                [
-                    GroupMember(
-                        member.member_id,
-                        member.group_instance_id,
-                        member.client_id,
-                        member.client_host,
-                        _decode_assigned_partitions(bytes(member.member_assignment))
-                        if found.protocol_type == "consumer"
-                        else [],
-                    )
-                    for member in found.members
-                ],
-            )
+        if _is_described(found):
+            return _read_classic_group(found, self._group_calls.coordinators[name])
         return await self._describe_consumer_group(name)
 
     async def _describe_consumer_group(self, group: str) -> GroupInfo:
@@ -147,27 +131,7 @@ class Groups(AdminBase):
         found = answer.groups[0]
         if found.error_code:
             raise add_missing_permission(_group_error(found.error_code, group), "DESCRIBE", group=group)
-        return GroupInfo(
-            group,
-            "consumer",
-            found.group_state,
-            found.assignor_name,
-            self._group_calls.coordinators[group],
-            [
-                GroupMember(
-                    member.member_id,
-                    member.instance_id,
-                    member.client_id,
-                    member.client_host,
-                    [
-                        TopicPartition(topic.topic_name, number)
-                        for topic in member.assignment.topic_partitions
-                        for number in topic.partitions
-                    ],
-                )
-                for member in found.members
-            ],
-        )
+        return _read_consumer_group(found, self._group_calls.coordinators[group])
 
     async def group_offsets(self, name: str) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition."""
@@ -203,6 +167,68 @@ class Groups(AdminBase):
         answer = await self._group_calls.call_coordinator(name, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
         if code := answer.results[0].error_code:
             raise add_missing_permission(_group_error(code, name), "DELETE", group=name)
+
+
+async def describe_groups_together(cluster: Cluster, groups: Sequence[GroupListing]) -> dict[str, GroupInfo]:
+    """Those of the listed groups that their coordinators describe at the first attempt, many in one request.
+
+    Ask ``Groups.group`` about the others. It retries, and raises a group's error.
+    """
+    calls, found = GroupOffsets(cluster), dict[str, GroupInfo]()
+
+    async def describe_classic_groups(node: int, names: list[str]) -> list[GroupInfo]:
+        answer = await cluster.call(DESCRIBE_GROUPS, apis.DescribeGroupsRequest(groups=names), node=node)
+        rows = cast(apis.DescribeGroupsResponse, answer).groups
+        return [_read_classic_group(row, node) for row in rows if _is_described(row)]
+
+    async def describe_consumer_groups(node: int, names: list[str]) -> list[GroupInfo]:
+        answer = await cluster.call(CONSUMER_GROUP_DESCRIBE, apis.ConsumerGroupDescribeRequest(names), node=node)
+        rows = cast(apis.ConsumerGroupDescribeResponse, answer).groups
+        return [_read_consumer_group(row, node) for row in rows if not row.error_code]
+
+    with contextlib.suppress(LogeionError):
+        for kind, describe in (("classic", describe_classic_groups), ("consumer", describe_consumer_groups)):
+            names = [listed.group for listed in groups if listed.kind.lower() == kind]
+            for at in range(0, len(names), GROUPS_TOGETHER):
+                for node, asked in (await calls.sort_by_coordinator(names[at : at + GROUPS_TOGETHER])).items():
+                    found.update((info.group, info) for info in await describe(node, asked))
+    return found
+
+
+def _is_described(found: apis.DescribedGroup) -> bool:
+    return not found.error_code and found.group_state != "Dead"
+
+
+def _read_classic_group(found: apis.DescribedGroup, coordinator: int) -> GroupInfo:
+    members = [
+        GroupMember(
+            member.member_id,
+            member.group_instance_id,
+            member.client_id,
+            member.client_host,
+            _decode_assigned_partitions(bytes(member.member_assignment)) if found.protocol_type == "consumer" else [],
+        )
+        for member in found.members
+    ]
+    return GroupInfo(found.group_id, "classic", found.group_state, found.protocol_data, coordinator, members)
+
+
+def _read_consumer_group(found: apis.ConsumerGroupDescribedGroup, coordinator: int) -> GroupInfo:
+    members = [
+        GroupMember(
+            member.member_id,
+            member.instance_id,
+            member.client_id,
+            member.client_host,
+            [
+                TopicPartition(topic.topic_name, number)
+                for topic in member.assignment.topic_partitions
+                for number in topic.partitions
+            ],
+        )
+        for member in found.members
+    ]
+    return GroupInfo(found.group_id, "consumer", found.group_state, found.assignor_name, coordinator, members)
 
 
 def _group_error(code: int, group: str) -> KafkaError:

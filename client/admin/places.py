@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 from logeion.wire.errors import LogeionError, UnknownTopicOrPartitionError
 
-from ..consumer.consumer import EARLIEST, LATEST, Consumer
+from ..consumer.consumer import EARLIEST, LATEST, Consumer, list_offsets
 from ..consumer.scan import offsets_by_record_count
 from ..net.cluster import Cluster
 from ..positions import TopicPartition, partitions_by_topic
 
-# How long to wait for the leaders of one topic, in seconds. After that the topic's offsets are left out.
+# How long to wait for the leaders, in seconds. After that a topic with a missing offset is left out.
 OFFSETS_S = 5.0
 
 
@@ -89,9 +89,7 @@ async def offsets_for_timestamp(
     Deleted partitions are left out. So are those without a leader, unless ``all_of_them`` is set: then this raises
     KafkaError.
     """
-    topics: dict[str, list[int]] = {}
-    for where in partitions:
-        topics.setdefault(where.topic, []).append(where.partition)
+    topics = partitions_by_topic(partitions)
     found: dict[TopicPartition, int] = {}
 
     async def fetch_topic_offsets(topic: str, numbers: list[int]) -> None:
@@ -103,12 +101,47 @@ async def offsets_for_timestamp(
         offsets = await Consumer(cluster).offsets(topic, there.intersection(numbers), timestamp)
         found.update((TopicPartition(topic, number), offset) for number, offset in offsets.items())
 
-    async def try_fetch_topic_offsets(topic: str, numbers: list[int]) -> None:
-        with suppress(LogeionError, TimeoutError):
-            async with asyncio.timeout(min(OFFSETS_S, cluster.deadline_s / 2)):
-                await fetch_topic_offsets(topic, numbers)
+    if all_of_them:
+        await asyncio.gather(*(fetch_topic_offsets(*topic) for topic in topics.items()))
+        return found
 
-    await asyncio.gather(
-        *((fetch_topic_offsets if all_of_them else try_fetch_topic_offsets)(*topic) for topic in topics.items())
-    )
+    async def try_fetch_topic_offsets(topic: str) -> None:
+        with suppress(LogeionError):
+            await fetch_topic_offsets(topic, topics[topic])
+
+    limit_s = min(OFFSETS_S, cluster.deadline_s / 2)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(limit_s), asyncio.TaskGroup() as tasks:
+            # The topics that are left are asked about alone, with retries. A silent leader must leave time for that.
+            together = tasks.create_task(_ask_each_leader_once(cluster, topics, timestamp, limit_s / 2, found))
+            await asyncio.wait([together], timeout=limit_s / 2)
+            for topic in topics.keys() - {where.topic for where in found}:
+                tasks.create_task(try_fetch_topic_offsets(topic))
     return found
+
+
+async def _ask_each_leader_once(
+    cluster: Cluster, topics: Mapping[str, list[int]], timestamp: int, wait_s: float, found: dict[TopicPartition, int]
+) -> None:
+    """Adds a topic to ``found`` as soon as all its offsets are known. A broker waits ``wait_s`` for a partition."""
+    offsets: dict[str, dict[TopicPartition, int]] = {topic: {} for topic in topics}
+    led: dict[int, dict[str, list[int]]] = {}
+
+    async def ask_leader(node: int) -> None:
+        with suppress(LogeionError):
+            answer = await list_offsets(cluster, node, led[node], timestamp, timeout_ms=int(wait_s * 1000))
+            for where, row in answer.items():
+                if not row.error_code:
+                    offsets[where.topic][where] = row.offset
+            for topic in led[node]:
+                if len(offsets[topic]) == len(topics[topic]):
+                    found.update(offsets[topic])
+
+    with suppress(LogeionError):
+        if topics:
+            await cluster.refresh(topics)
+        for topic, numbers in topics.items():
+            for number in numbers:
+                with suppress(LogeionError):
+                    led.setdefault(cluster.metadata.leader_id(topic, number), {}).setdefault(topic, []).append(number)
+        await asyncio.gather(*map(ask_leader, led))

@@ -108,6 +108,17 @@ class GroupOffsets:
         stable: bool,
         found: dict[str, dict[TopicPartition, CommittedOffset] | LogeionError],
     ) -> None:
+        for node, asked in (await self.sort_by_coordinator(groups)).items():
+            answer = await self._cluster.call(
+                OFFSET_FETCH, _build_offset_fetch_request(asked, partitions, stable), node=node
+            )
+            for row in cast(apis.OffsetFetchResponse, answer).groups:
+                if row.group_id in asked:
+                    with contextlib.suppress(KafkaError):
+                        found[row.group_id] = _parse_committed_offsets(row.group_id, row)
+
+    async def sort_by_coordinator(self, groups: list[str]) -> dict[int, list[str]]:
+        """The groups by their coordinators' node ids, without those for which one request names none."""
         if unknown := [group for group in groups if group not in self.coordinators]:
             question = apis.FindCoordinatorRequest(key=unknown[0], key_type=GROUP, coordinator_keys=unknown)
             located = cast(apis.FindCoordinatorResponse, await self._cluster.call(FIND_COORDINATOR, question))
@@ -116,14 +127,7 @@ class GroupOffsets:
         for group in groups:
             if group in self.coordinators:
                 by_node.setdefault(self.coordinators[group], []).append(group)
-        for node, asked in by_node.items():
-            answer = await self._cluster.call(
-                OFFSET_FETCH, _build_offset_fetch_request(asked, partitions, stable), node=node
-            )
-            for row in cast(apis.OffsetFetchResponse, answer).groups:
-                if row.group_id in asked:
-                    with contextlib.suppress(KafkaError):
-                        found[row.group_id] = _parse_committed_offsets(row.group_id, row)
+        return by_node
 
     async def commit(
         self,

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.cli.kit.common import format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.names import group_not_found_error
 from logeion.cli.kit.terminal import print_err
-from logeion.client.admin.groups import GroupInfo, GroupMember, Groups, omit_idle_if_many
+from logeion.client.admin.groups import GroupInfo, GroupMember, Groups, describe_groups_together, omit_idle_if_many
 from logeion.client.admin.places import offsets_for_timestamp
 from logeion.client.admin.probe import fetch_record_end_offsets
 from logeion.client.consumer.consumer import EARLIEST, LATEST
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.positions import TopicPartition
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
+    LogeionError,
 )
 from logeion.progress.facts import Bounds
 
@@ -65,7 +67,7 @@ async def describe_group(cluster: Cluster, name: str) -> GroupInfo:
 async def fetch_group_lag(cluster: Cluster, name: str) -> tuple[GroupInfo, list[Row]]:
     """The group and its partitions, in order. Raises CliError."""
     info = await describe_group(cluster, name)
-    return info, (await fetch_lag_rows([info], cluster))[0]
+    return info, (await fetch_lag_rows([info], [await Groups(cluster).group_offsets(name)], cluster))[0]
 
 
 async def fetch_all_groups_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
@@ -90,17 +92,26 @@ async def fetch_all_groups_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[R
             f"{len(listed) - len(shown):,} idle groups are left out; "
             f"`{format_cli_command('group ls --all')}` lists them"
         )
-    found = await gather_in_batches(describe_if_visible, [group.group for group in shown])
+    found: dict[str, GroupInfo | None] = {**await describe_groups_together(cluster, shown)}
+    left = [group.group for group in shown if group.group not in found]
+    found.update(zip(left, await gather_in_batches(describe_if_visible, left), strict=True))
     if denied:
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
         print_err(f"warning: this user may not describe {format_count(len(denied), 'group')}: {names}")
-    infos = [info for info in found if info is not None]
-    return list(zip(infos, await fetch_lag_rows(infos, cluster), strict=True))
+    infos = [info for group in shown if (info := found[group.group]) is not None]
+    committed = await GroupOffsets(cluster).committed_for_groups(info.group for info in infos)
+    positions = []
+    for info in infos:
+        if isinstance(offsets := committed[info.group], LogeionError):
+            raise offsets
+        positions.append({where: its.offset for where, its in offsets.items()})
+    return list(zip(infos, await fetch_lag_rows(infos, positions, cluster), strict=True))
 
 
-async def fetch_lag_rows(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row]]:
+async def fetch_lag_rows(
+    infos: Sequence[GroupInfo], positions: Sequence[Mapping[TopicPartition, int]], cluster: Cluster
+) -> list[list[Row]]:
     """The partitions of each group, in order. A partition of several groups is requested only once."""
-    positions = await gather_in_batches(Groups(cluster).group_offsets, [info.group for info in infos])
     owners = [{where: member for member in info.members for where in member.partitions} for info in infos]
     known = set[TopicPartition]().union(*positions, *owners)
     starts, ends = await asyncio.gather(
