@@ -125,8 +125,6 @@ def __getattr__(name: str) -> object:
     home = _HOMES.get(name)
     if home is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    if home.startswith("logeion.client."):
-        importlib.import_module("logeion.client")  # ARCHITECTURE.md#late-imports
     module = importlib.import_module(home)
     value: object = module if home == f"{__name__}.{name}" else getattr(module, name)
     globals()[name] = value
@@ -141,7 +139,6 @@ def __dir__() -> list[str]:
 def _report_crash() -> None:
     """``logeion run`` learns the exception that ends a program, also one from before its first connection."""
     if hasattr(sys, "last_exc") and "LOGEION_PROGRESS" in os.environ:
-        importlib.import_module("logeion.client")
         importlib.import_module("logeion.client.troubles").report_crash(sys.last_exc)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
@@ -124,7 +125,7 @@ async def _ask_each_leader_once(
     cluster: Cluster, topics: Mapping[str, list[int]], timestamp: int, wait_s: float, found: dict[TopicPartition, int]
 ) -> None:
     """Adds a topic to ``found`` as soon as all its offsets are known. A broker waits ``wait_s`` for a partition."""
-    offsets: dict[str, dict[TopicPartition, int]] = {topic: {} for topic in topics}
+    offsets: dict[str, dict[TopicPartition, int]] = defaultdict(dict)
     led: dict[int, dict[str, list[int]]] = {}
 
     async def ask_leader(node: int) -> None:

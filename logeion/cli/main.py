@@ -7,6 +7,7 @@ import sys
 
 import click
 
+from logeion.cli.kit import garbage
 from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE, CliError, exit_on_broken_pipe, profile_option
 from logeion.cli.kit.examples import FIRST_STEPS, format_examples
 from logeion.cli.kit.lazy import LazyGroup
@@ -86,6 +87,8 @@ def main(arguments: list[str] | None = None) -> None:
     Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 timeout, 5 cannot connect, 6 not authorised, 10 unhealthy,
     130 Ctrl-C. If the reader of stdout has gone, the command exits with 0 and without a message.
     """
+    if arguments is None:  # the process is ours
+        garbage.put_off_first_collection()
     escape_unencodable_output()
     try:
         code = cli.main(arguments, prog_name="logeion", standalone_mode=False)
@@ -119,3 +122,6 @@ def main(arguments: list[str] | None = None) -> None:
         exit_discarding_stdout(FAILED)
     else:
         sys.exit(code if isinstance(code, int) else OK)
+    finally:
+        if arguments is None:
+            garbage.skip_last_collections()

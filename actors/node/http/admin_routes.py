@@ -54,7 +54,6 @@ _FOLDER = f"{__name__.rsplit('.', 2)[0]}.admin"
 
 def import_route_module(name: str) -> ModuleType:
     """A module of the folder ``admin``. Several threads may call this at once."""
-    importlib.import_module("logeion.client")  # ARCHITECTURE.md#late-imports
     return importlib.import_module(f"{_FOLDER}.{name}")
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from logeion.cli.kit import garbage
 from logeion.cli.kit.common import USAGE, CliError
 from logeion.cli.kit.paths import expand_user_path
 
@@ -26,6 +27,7 @@ def import_object(module: str, name: str) -> Any:
         path = path.relative_to(folder) if path.is_relative_to(folder) else path
         folder, parts = (str(path.parent), (path.stem,)) if path.is_absolute() else (folder, path.with_suffix("").parts)
         module = ".".join(parts)
+    garbage.has_user_code = True
     before = set(sys.modules)
     sys.path.insert(0, folder)
     try:

@@ -12,8 +12,6 @@ These differ from kafka-python 3 in all classes:
 
 from __future__ import annotations
 
-import logeion.client  # noqa: F401  # ARCHITECTURE.md#late-imports
-
 from . import errors as errors
 from .admin import KafkaAdminClient as KafkaAdminClient
 from .consumer import KafkaConsumer as KafkaConsumer
