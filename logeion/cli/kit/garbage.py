@@ -16,7 +16,7 @@ def put_off_first_collection() -> None:
     usual = gc.get_threshold()
 
     def restore_threshold(phase: str, info: dict[str, int]) -> None:
-        # It stays in the list of callbacks, which must not shrink during a collection.
+        gc.callbacks.remove(restore_threshold)  # a later call could swallow Ctrl-C
         if gc.get_threshold()[0] == FIRST_COLLECTION_AT:  # else a node has set its own
             gc.set_threshold(*usual)
 
