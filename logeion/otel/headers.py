@@ -18,21 +18,16 @@ HEADER_BYTES_MAX = 8192
 
 # Most records have only a ``traceparent``. It is read and written here, because the propagators are slow.
 _W3C = frozenset(("traceparent", "tracestate", "baggage"))
-_TRACEPARENT = re.compile(rb"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})")
+_TRACEPARENT = re.compile(rb"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}")
 _DEFAULT_PROPAGATORS = [TraceContextTextMapPropagator, W3CBaggagePropagator]
 
 
 def extract_context(headers: Headers) -> Context:
     """The context that the headers name; an empty one if they are malformed. Of repeated headers the last counts."""
-    if not headers:
+    if not headers or (given := find_traceparent(headers)) == b"":
         return Context()
-    if _has_default_propagators():
-        given = [header for header in headers if header[0] in _W3C]
-        if not given:
-            return Context()
-        if len(given) == 1 and given[0][0] == "traceparent" and (parts := _TRACEPARENT.fullmatch(given[0][1] or b"")):
-            ids = trace.SpanContext(int(parts[1], 16), int(parts[2], 16), True, trace.TraceFlags(int(parts[3], 16)))
-            return trace.set_span_in_context(trace.NonRecordingSpan(ids), Context())
+    if given is not None:
+        return trace.set_span_in_context(trace.NonRecordingSpan(parse_traceparent(given, is_remote=True)), Context())
     texts = {
         name: value.decode() for name, value in headers if value and len(value) <= HEADER_BYTES_MAX and value.isascii()
     }
@@ -44,8 +39,7 @@ def inject_context(headers: Headers, context: Context, ids: trace.SpanContext | 
     if len(context) == 1 and _has_default_propagators():  # so there is no baggage beside the span
         ids = ids or trace.get_current_span(context).get_span_context()
         if ids.is_valid and not ids.trace_state:
-            others = [header for header in headers if header[0] not in ("traceparent", "tracestate")]
-            return [*others, ("traceparent", b"00-%032x-%016x-%02x" % (ids.trace_id, ids.span_id, ids.trace_flags))]
+            return set_traceparent(headers, format_traceparent(ids.trace_id, ids.span_id, ids.trace_flags))
     added: dict[str, str] = {}
     propagate.inject(added, context)
     if any(name == "baggage" for name, _ in headers):
@@ -53,6 +47,42 @@ def inject_context(headers: Headers, context: Context, ids: trace.SpanContext | 
     stale = {*added, "tracestate"} if "traceparent" in added else added.keys()
     kept = [header for header in headers if header[0] not in stale]
     return [*kept, *((name, value.encode()) for name, value in added.items())]
+
+
+def find_traceparent(headers: Headers) -> bytes | None:
+    """A valid ``traceparent`` that is the whole context; empty if there is no context. None: ask the propagators."""
+    if not _has_default_propagators():
+        return None
+    found = b""
+    for name, value in headers:
+        if name in _W3C:
+            if found or name != "traceparent" or not value or not _TRACEPARENT.fullmatch(value):
+                return None
+            found = value
+    return found
+
+
+def set_traceparent(headers: Headers, traceparent: bytes) -> Headers:
+    """The headers with this span in place of an earlier one."""
+    kept = [header for header in headers if header[0] not in ("traceparent", "tracestate")]
+    kept.append(("traceparent", traceparent))
+    return kept
+
+
+def format_traceparent(trace_id: int, span_id: int, flags: int) -> bytes:
+    """The header's value."""
+    return b"00-%032x-%016x-%02x" % (trace_id, span_id, flags)
+
+
+def parse_traceparent(traceparent: bytes, *, is_remote: bool) -> trace.SpanContext:
+    """The ids in a valid header."""
+    _, trace_id, span_id, flags = traceparent.split(b"-")
+    return trace.SpanContext(int(trace_id, 16), int(span_id, 16), is_remote, trace.TraceFlags(int(flags, 16)))
+
+
+def is_sampled_traceparent(traceparent: bytes) -> bool:
+    """Whether the lowest flag of a valid header is set."""
+    return traceparent[-1] in b"13579bdf"
 
 
 def _has_default_propagators() -> bool:

@@ -9,8 +9,8 @@ import logging
 import os
 import time
 from collections.abc import Sequence
-from functools import lru_cache, partial
-from typing import Any, ClassVar
+from functools import cached_property, lru_cache, partial
+from typing import ClassVar
 
 import msgspec
 from opentelemetry import context, metrics, trace
@@ -20,8 +20,9 @@ from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 from logeion.client import telemetry
 from logeion.client.telemetry import ERROR, GROUP, PARTITION, TOPIC, Headers, error_type_label
 
-from .headers import extract_context, inject_context
+from .headers import extract_context, find_traceparent, inject_context, parse_traceparent, set_traceparent
 from .histograms import Attributes, Series
+from .sampling import Sample
 
 log: logging.Logger = logging.getLogger("logeion.otel")
 
@@ -33,15 +34,15 @@ SERIES_MAX = 1024
 
 # A context holds its span under this key. With it, a scope takes one copy of its parent instead of three.
 [_SPAN_KEY] = trace.set_span_in_context(trace.INVALID_SPAN, Context())
+_NO_PARENT = Context()
 
 
 class Tracer:
     """Begins spans, and records their durations."""
 
     def __init__(self, tracer: trace.Tracer, meter: metrics.Meter) -> None:
-        self._tracer = tracer
+        self._sample = Sample(tracer)
         self._guard = _Guard()
-        self._sampler: tuple[object, bool] = None, False  # the last one seen, and whether it follows parents
         self._times_all = os.environ.get("LOGEION_OTEL_DURATIONS") != "sampled"
         sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
         processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
@@ -51,13 +52,25 @@ class Tracer:
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
         if _is_enabled(current := context.get_current()):
             with self._guard:
-                parent, series = _choose_parent_context(current, headers), self._sending(topic)
-                if self._sampler_drops_children(ids := _span_context(parent)):
+                series = self._sending(topic)
+                if isinstance(decided := self._decide_send(current, find_traceparent(headers)), bytes):
+                    return self._start_timer(series, False), set_traceparent(headers, decided)
+                parent = _choose_parent_context(current, headers)
+                if self._sample.drops_children(ids := _span_context(parent)):
                     return self._start_timer(series, False), inject_context(headers, parent, ids)
-                begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, series.labels.copy())
+                begun = decided.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, series.labels.copy())
                 span = self._wrap_span(begun, parent, series)
-                return span, inject_context(headers, span.context, span.context.ids)
+                return span, inject_context(headers, span.context, begun.get_span_context())
         return _NoSpan(), headers
+
+    def _decide_send(self, current: Context, given: bytes | None) -> bytes | trace.Tracer:
+        """``Sample.decide``, if the span's parent is no more than a header."""
+        if not current:
+            return self._sample.decide(given)
+        span = current.get(_SPAN_KEY)
+        if type(span) is _DroppedSpan and type(current) is _Scope and given in (b"", span.traceparent):
+            return span.traceparent
+        return self._sample.tracer
 
     def inject_trace_context(self, headers: Headers) -> Headers:
         if is_instrumentation_enabled():
@@ -70,15 +83,18 @@ class Tracer:
     ) -> telemetry.Span:
         if _is_enabled(context.get_current()):
             with self._guard:
+                series, given = self._processing(topic, group), find_traceparent(headers)
+                if isinstance(decided := self._sample.decide(given), bytes):
+                    return self._wrap_span(_DroppedSpan(decided, bool(given)), _NO_PARENT, series)
                 parent = extract_context(headers)
-                if parent and self._sampler_drops_children(ids := _span_context(parent)):
-                    return self._wrap_span(trace.NonRecordingSpan(ids), parent, self._processing(topic, group))
+                if parent and self._sample.drops_children(ids := _span_context(parent)):
+                    return self._wrap_span(trace.NonRecordingSpan(ids), parent, series)
                 details: Attributes = {PARTITION: str(partition)}
                 if offset >= 0:  # a processor's timer has none
                     details[OFFSET] = offset
                 if attempt:
                     details["logeion.attempt"] = attempt
-                return self._start_process_span(group, topic, parent, [parent] if parent else [], details)
+                return self._start_process_span(decided, group, topic, parent, [parent] if parent else [], details)
         return _NoSpan()
 
     def start_batch_span(self, group: str, records: Sequence[tuple[str, Headers]]) -> telemetry.Span:
@@ -87,41 +103,30 @@ class Tracer:
                 topics = {topic for topic, _ in records}
                 origins = [extract_context(headers) for _, headers in records[:LINKS_MAX]]
                 details: Attributes = {"messaging.batch.message_count": len(records)}
-                return self._start_process_span(
-                    group, topics.pop() if len(topics) == 1 else "", Context(), origins, details
-                )
+                topic = topics.pop() if len(topics) == 1 else ""
+                return self._start_process_span(self._sample.tracer, group, topic, _NO_PARENT, origins, details)
         return _NoSpan()
 
     def _start_process_span(
-        self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes
+        self, tracer: trace.Tracer, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes
     ) -> _Span:
         series = self._processing(topic, group)
         links = (
             [trace.Link(ids) for ids in map(_span_context, filter(None, origins)) if ids.is_valid] if origins else []
         )
         name = f"process {topic}".rstrip()
-        begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, series.labels | details, links)
+        begun = tracer.start_span(name, parent, trace.SpanKind.CONSUMER, series.labels | details, links)
         return self._wrap_span(begun, parent, series)
 
     def _wrap_span(self, begun: trace.Span, parent: Context, series: Series) -> _Span:
         scope = _Scope({**parent, _SPAN_KEY: begun})
-        scope.ids, scope.outer, scope.ended = begun.get_span_context(), None, False
-        kept = None if type(begun) is trace.NonRecordingSpan else begun
-        return _Span(kept, scope, self._start_timer(series, begun.is_recording()), self._guard)
+        scope.outer, scope.ended = None, False
+        kept = None if type(begun) in (_DroppedSpan, trace.NonRecordingSpan) else begun
+        timer = self._start_timer(series, kept is not None and kept.is_recording())
+        return _Span(kept, scope, timer, self._guard)
 
     def _start_timer(self, series: Series, is_recording: bool) -> _NoSpan:
         return _Timer(series, self._guard, time.perf_counter()) if self._times_all or is_recording else _NoSpan()
-
-    def _sampler_drops_children(self, ids: trace.SpanContext) -> bool:
-        """Whether the sampler is sure to drop a child of this span. Such a child keeps its parent's ids."""
-        if ids.trace_flags.sampled or not ids.is_valid:
-            return False
-        # A proxy stands for the tracer of a global provider that was set after ``instrument``.
-        owner = trace.get_tracer_provider() if type(self._tracer) is trace.ProxyTracer else self._tracer
-        sampler = getattr(owner, "sampler", None)
-        if sampler is not self._sampler[0]:
-            self._sampler = sampler, _is_parent_based_sampler(sampler)
-        return self._sampler[1]
 
 
 def _is_enabled(current: Context) -> bool:
@@ -138,22 +143,25 @@ def _choose_parent_context(current: Context, headers: Headers) -> Context:
     return current
 
 
-def _is_parent_based_sampler(sampler: Any) -> bool:
-    """Whether this is a sampler of the SDK itself that drops each span whose parent is not sampled."""
-    return type(sampler).__module__ == "opentelemetry.sdk.trace.sampling" and bool(
-        sampler.get_description().endswith(
-            "remoteParentNotSampled:AlwaysOffSampler,localParentSampled:AlwaysOnSampler,"
-            "localParentNotSampled:AlwaysOffSampler}"
-        )
-    )
+class _DroppedSpan(trace.NonRecordingSpan):
+    """A span outside the sample. Its ids are parsed only if the program asks for them."""
+
+    def __init__(self, traceparent: bytes, is_remote: bool) -> None:
+        self.traceparent, self._is_remote = traceparent, is_remote
+
+    @cached_property
+    def _context(self) -> trace.SpanContext:  # type: ignore[override]
+        return parse_traceparent(self.traceparent, is_remote=self._is_remote)
+
+    def get_span_context(self) -> trace.SpanContext:
+        return self._context
 
 
 class _Scope(Context):
     """The context of a span. ``outer`` is the one to go back to, once the span is entered."""
 
-    __slots__ = ("ended", "ids", "outer")
+    __slots__ = ("ended", "outer")
 
-    ids: trace.SpanContext
     outer: Context | None
     ended: bool
 
@@ -266,4 +274,4 @@ def _create_series(histogram: metrics.Histogram, operation: str, topic: str, gro
 
 
 def _span_context(of: Context) -> trace.SpanContext:
-    return of.ids if type(of) is _Scope else trace.get_current_span(of).get_span_context()
+    return trace.get_current_span(of).get_span_context()

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Sequence
 
 import pytest
-from opentelemetry import baggage, propagate, trace
+from opentelemetry import baggage, context, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.instrumentation.utils import suppress_instrumentation
-from opentelemetry.sdk.trace import sampling
+from opentelemetry.sdk.trace import TracerProvider, sampling
+from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from logeion.client.telemetry import Headers
 from logeion.otel.headers import extract_context, inject_context
@@ -89,3 +91,56 @@ def test_headers_are_read_and_written_as_by_the_propagators(more: Sequence[tuple
         written: dict[str, str] = {}
         propagate.inject(written, theirs)
         assert inject_context((), ours) == [(name, text.encode()) for name, text in written.items()]
+
+
+class SeededIds(IdGenerator):
+    """Trace ids and span ids from streams of their own."""
+
+    def __init__(self, is_random: bool) -> None:
+        self._traces, self._spans, self._is_random = random.Random(1), random.Random(2), is_random
+
+    def generate_trace_id(self) -> int:
+        return self._traces.getrandbits(128)
+
+    def generate_span_id(self) -> int:
+        return self._spans.getrandbits(64)
+
+    def is_trace_id_random(self) -> bool:
+        return self._is_random
+
+
+@pytest.mark.parametrize("is_random", [False, True])
+@pytest.mark.parametrize("operation", ["send", "process"])
+@pytest.mark.parametrize("sampler", [sampling.ParentBasedTraceIdRatio(0.3), sampling.TraceIdRatioBased(0.3)])
+def test_new_traces_get_the_ids_and_the_decisions_of_the_sdk(
+    sampler: sampling.Sampler, operation: str, is_random: bool
+) -> None:
+    watch, theirs = Watch(), TracerProvider(sampler, shutdown_on_exit=False, id_generator=SeededIds(is_random))
+    watch.traces.sampler, watch.traces.id_generator = sampler, SeededIds(is_random)
+    tracer, sampled = Tracer(watch.traces.get_tracer("logeion"), watch.meters.get_meter("logeion")), 0
+    for _ in range(100):
+        expected = theirs.get_tracer("plain").start_span("root")
+        sampled += expected.is_recording()
+        if operation == "send":
+            span, headers = tracer.send("out", ())
+            written: dict[str, str] = {}
+            propagate.inject(written, trace.set_span_in_context(expected))
+            assert headers == [("traceparent", written["traceparent"].encode())]
+        else:
+            (span := tracer.process("g", "out", 0, 0, ())).enter()
+            assert trace.get_current_span().get_span_context() == expected.get_span_context()
+        span.end()
+    assert 0 < sampled < 100
+    watch.ended(f"{operation} out", sampled)
+
+
+def test_a_send_outside_the_sample_keeps_the_programs_baggage_and_a_forwarded_records_trace() -> None:
+    watch, other = Watch(), ("traceparent", b"00-%032x-%016x-00" % (9, 9))
+    tracer = Tracer(watch.traces.get_tracer("logeion"), watch.meters.get_meter("logeion"))
+    (handling := tracer.process("g", "in", 0, 0, UNSAMPLED)).enter()
+    sent = [tracer.send("out", headers)[1] for headers in ([*UNSAMPLED, ("own", None)], [other])]
+    token = context.attach(baggage.set_baggage("b", "2"))
+    sent.append(tracer.send("out", ())[1])
+    context.detach(token)
+    handling.end()
+    assert sent == [[("own", None), *UNSAMPLED], [other], [*UNSAMPLED, ("baggage", b"b=2")]]
