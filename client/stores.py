@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import secrets
 import ssl
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +46,8 @@ def load_truststore(context: ssl.SSLContext, store: bytes, password: str | None)
 
 def load_keystore(context: ssl.SSLContext, store: bytes, password: str | None) -> None:
     """Has the context show the certificate of the store's first key, with its chain. Raises StoreError, OSError."""
+    import tempfile  # here, because it loads three libraries for compression
+
     from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, PrivateFormat
 
     key, own, others = _parse_pkcs12(store, password, "ssl.keystore.password")

@@ -208,3 +208,19 @@ logeion._before_fork()
 """
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
     assert "still imports a module" in ended.stderr
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("moment", MOMENTS)
+def test_two_threads_begin_with_different_parts_of_the_admin_client(moment):
+    first, second = (f"__import__('logeion.client.admin.{part}')" for part in ("admin", "groups"))
+    race("logeion.client.admin", moment, first, second)
+
+
+def test_a_connection_loads_none_of_the_clients_that_use_it():
+    program = """
+import sys, logeion.client.admin, logeion.client.net.cluster
+parts = tuple(f"logeion.client.{part}." for part in ("aio", "admin", "consumer", "producer", "queues"))
+assert not (loaded := [name for name in sys.modules if name.startswith(parts)]), loaded
+"""
+    check_silent_exit(program)

@@ -6,13 +6,11 @@ import copy
 from typing import Any, cast
 
 from opentelemetry import trace
-from opentelemetry.context import Context
 
 from .headers import format_traceparent, is_sampled_traceparent
 
 _SDK_TRACERS, _SDK_SAMPLERS = "opentelemetry.sdk.trace", "opentelemetry.sdk.trace.sampling"
 _RANDOM_TRACE_ID = 2  # a flag of W3C's trace context
-_NO_PARENT = Context()
 
 
 class Sample:
@@ -40,7 +38,7 @@ class Sample:
             return self.tracer
         ids = tracer.id_generator
         trace_id = ids.generate_trace_id()
-        if by_id.should_sample(_NO_PARENT, trace_id, "").decision.is_recording():
+        if trace_id & by_id.TRACE_ID_LIMIT < by_id.bound:
             # With another id, the sampler would decide a second time.
             chosen = copy.copy(tracer)
             chosen.id_generator = _ChosenTraceId(ids, trace_id)
