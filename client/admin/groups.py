@@ -9,7 +9,14 @@ from typing import cast
 import msgspec
 
 from logeion.wire import apis
-from logeion.wire.errors import GroupIdNotFoundError, KafkaError, LogeionError, UnsupportedVersionError, WireError, for_code
+from logeion.wire.errors import (
+    GroupIdNotFoundError,
+    KafkaError,
+    LogeionError,
+    UnsupportedVersionError,
+    WireError,
+    for_code,
+)
 
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here

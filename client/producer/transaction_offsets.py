@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.wire.errors import IllegalGenerationError
 
 from ..consumer.consumer import Consumer
 from ..consumer.group_offsets import CommittedOffset
-from ..consumer.member import Member
 from ..positions import Position, TopicPartition
+
+if TYPE_CHECKING:
+    from ..consumer.member import Member
 
 
 class GroupIdentity(NamedTuple):

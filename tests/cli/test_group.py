@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import logeion as logeion_client
+from logeion.cli.admin import lag
+from logeion.client.admin.places import offsets_for_timestamp
+from logeion.client.net.cluster import Cluster
 from tests.cli.commands import as_json, logeion
 from tests.cli.terminals import at_terminal
 from tests.harness.broker import running_broker
@@ -122,3 +127,36 @@ def test_a_reset_at_a_terminal_asks(bootstrap: str) -> None:
         done = logeion(bootstrap, "group", "describe", "asking", "-o", "json")
         found = json.loads(done.stdout)["partitions"][0]["committed"] if done.returncode == 0 else None
         assert found == committed
+
+
+def test_the_lag_of_many_groups_takes_few_requests_and_equals_that_of_each(
+    bootstrap: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names, place = [f"many-{number:02}" for number in range(20)], logeion_client.TopicPartition
+    asked: list[int] = []
+    call = Cluster.call
+
+    def count_call(cluster: Cluster, api_key: int, *arguments: Any, **named: Any) -> Any:
+        asked.append(api_key)
+        return call(cluster, api_key, *arguments, **named)
+
+    async def compare() -> None:
+        async with logeion_client.aio.connect(bootstrap) as client:
+            cluster = client.cluster
+            async with client.producer() as producer:
+                for number, name in enumerate(names):
+                    await client.admin.create_topic(name, partitions=2)
+                    await producer.send(name, b"", partition=0)
+                    await client.admin.commit_group_offsets(name, {place(name, 0): number % 2, place(names[0], 1): 0})
+            async with client.consume(names[1], group="many-members", enable_auto_commit=False) as member:
+                await anext(aiter(member))
+                monkeypatch.setattr(Cluster, "call", count_call)
+                every = {info.group: (info, rows) for info, rows in await lag.fetch_all_groups_lag(cluster)}
+                assert len(asked) < len(names)
+                for name in (*names, "many-members"):
+                    assert every[name] == await lag.fetch_group_lag(cluster, name)
+            assert [sum(row.lag or 0 for row in every[name][1]) for name in names] == [1, 0] * 10
+            some = [place(names[0], 0), place(names[0], 7), place(names[1], 0), place("no-such-topic", 0)]
+            assert await offsets_for_timestamp(cluster, some, -1) == {some[0]: 1, some[2]: 1}
+
+    asyncio.run(compare())
