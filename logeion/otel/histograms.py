@@ -41,6 +41,7 @@ class Series:
         self.labels: Attributes = labels
         self._binding: _Binding | None = None
         self._may_bind = True
+        self._unsampled: object = None  # the last context without a sampled span: the sends of a batch all end in one
 
     def record(self, value: float) -> None:
         """The same as ``histogram.record(value, labels)``, for a finite value."""
@@ -54,8 +55,10 @@ class Series:
     def _aggregate(self, value: float) -> bool:
         """Returns False if the SDK must see the value: for an exemplar, or to make an aggregation."""
         current = context.get_current()
-        if current and trace.get_current_span(current).get_span_context().trace_flags.sampled:
-            return False
+        if current and current is not self._unsampled:
+            if trace.get_current_span(current).get_span_context().trace_flags.sampled:
+                return False
+            self._unsampled = current
         binding = self._binding
         if binding is None or binding.storages is not binding.instrument._measurement_consumer._reader_storages:
             if (binding := _bind_labels(self.histogram, self.labels)) is None:

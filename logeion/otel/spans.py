@@ -42,7 +42,7 @@ class Tracer:
 
     def __init__(self, tracer: trace.Tracer, meter: metrics.Meter) -> None:
         self._sample = Sample(tracer)
-        self._guard = _Guard()
+        self._failures = _Failures()
         self._times_all = os.environ.get("LOGEION_OTEL_DURATIONS") != "sampled"
         sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
         processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
@@ -51,9 +51,9 @@ class Tracer:
 
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
         if _is_enabled(current := context.get_current()):
-            with self._guard:
+            try:
                 series = self._sending(topic)
-                if isinstance(decided := self._decide_send(current, find_traceparent(headers)), bytes):
+                if isinstance(decided := self._decide_send(current, headers), bytes):
                     return self._start_timer(series, False), set_traceparent(headers, decided)
                 parent = _choose_parent_context(current, headers)
                 if self._sample.drops_children(ids := _span_context(parent)):
@@ -61,28 +61,32 @@ class Tracer:
                 begun = decided.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, series.labels.copy())
                 span = self._wrap_span(begun, parent, series)
                 return span, inject_context(headers, span.context, begun.get_span_context())
+            except Exception:
+                self._failures.log_first()
         return _NoSpan(), headers
 
-    def _decide_send(self, current: Context, given: bytes | None) -> bytes | trace.Tracer:
+    def _decide_send(self, current: Context, headers: Headers) -> bytes | trace.Tracer:
         """``Sample.decide``, if the span's parent is no more than a header."""
         if not current:
-            return self._sample.decide(given)
-        span = current.get(_SPAN_KEY)
-        if type(span) is _DroppedSpan and type(current) is _Scope and given in (b"", span.traceparent):
-            return span.traceparent
+            return self._sample.decide(find_traceparent(headers))
+        if type(current) is _Scope and type(span := current[_SPAN_KEY]) is _DroppedSpan:
+            is_own = not headers or find_traceparent(headers) in (b"", span.traceparent)
+            return span.traceparent if is_own else self._sample.tracer
         return self._sample.tracer
 
     def inject_trace_context(self, headers: Headers) -> Headers:
         if is_instrumentation_enabled():
-            with self._guard:
+            try:
                 return inject_context(headers, _choose_parent_context(context.get_current(), headers))
+            except Exception:
+                self._failures.log_first()
         return headers
 
     def process(
         self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0
     ) -> telemetry.Span:
         if _is_enabled(context.get_current()):
-            with self._guard:
+            try:
                 series, given = self._processing(topic, group), find_traceparent(headers)
                 if isinstance(decided := self._sample.decide(given), bytes):
                     return self._wrap_span(_DroppedSpan(decided, bool(given)), _NO_PARENT, series)
@@ -95,16 +99,20 @@ class Tracer:
                 if attempt:
                     details["logeion.attempt"] = attempt
                 return self._start_process_span(decided, group, topic, parent, [parent] if parent else [], details)
+            except Exception:
+                self._failures.log_first()
         return _NoSpan()
 
     def start_batch_span(self, group: str, records: Sequence[tuple[str, Headers]]) -> telemetry.Span:
         if is_instrumentation_enabled():
-            with self._guard:
+            try:
                 topics = {topic for topic, _ in records}
                 origins = [extract_context(headers) for _, headers in records[:LINKS_MAX]]
                 details: Attributes = {"messaging.batch.message_count": len(records)}
                 topic = topics.pop() if len(topics) == 1 else ""
                 return self._start_process_span(self._sample.tracer, group, topic, _NO_PARENT, origins, details)
+            except Exception:
+                self._failures.log_first()
         return _NoSpan()
 
     def _start_process_span(
@@ -123,10 +131,10 @@ class Tracer:
         scope.outer, scope.ended = None, False
         kept = None if type(begun) in (_DroppedSpan, trace.NonRecordingSpan) else begun
         timer = self._start_timer(series, kept is not None and kept.is_recording())
-        return _Span(kept, scope, timer, self._guard)
+        return _Span(kept, scope, timer, self._failures)
 
     def _start_timer(self, series: Series, is_recording: bool) -> _NoSpan:
-        return _Timer(series, self._guard, time.perf_counter()) if self._times_all or is_recording else _NoSpan()
+        return _Timer(series, self._failures, time.perf_counter()) if self._times_all or is_recording else _NoSpan()
 
 
 def _is_enabled(current: Context) -> bool:
@@ -171,7 +179,7 @@ class _Span(msgspec.Struct, eq=False):
     _span: trace.Span | None  # None: nothing is left to record
     context: _Scope
     _timer: _NoSpan
-    _guard: _Guard
+    _failures: _Failures
 
     @property
     def keeps_place(self) -> bool:
@@ -185,10 +193,12 @@ class _Span(msgspec.Struct, eq=False):
     def stored(self, partition: int, offset: int) -> None:
         if self._span is None:
             return
-        with self._guard:
+        try:
             self._span.set_attribute(PARTITION, str(partition))
             if offset >= 0:
                 self._span.set_attribute(OFFSET, offset)
+        except Exception:
+            self._failures.log_first()
 
     def end(self, error: BaseException | str | None = None) -> None:
         scope = self.context
@@ -204,11 +214,15 @@ class _Span(msgspec.Struct, eq=False):
         if span is None:
             return
         if kind := error_type_label(error):
-            with self._guard:
+            try:
                 span.set_attribute(ERROR, kind)
                 span.set_status(trace.StatusCode.ERROR)
-        with self._guard:
+            except Exception:
+                self._failures.log_first()
+        try:
             span.end()
+        except Exception:
+            self._failures.log_first()
 
 
 class _NoSpan(msgspec.Struct, eq=False, gc=False):
@@ -227,34 +241,32 @@ class _Timer(_NoSpan):
     """Records a duration, once. Alone, it stands for an unsampled ``send`` span."""
 
     _series: Series
-    _guard: _Guard
+    _failures: _Failures
     _began: float | None
 
     def end(self, error: BaseException | str | None = None) -> None:
         began, self._began = self._began, None
         if began is not None:
-            with self._guard:
+            try:
                 series, seconds = self._series, time.perf_counter() - began
                 if error is not None and (kind := error_type_label(error)):
                     series.histogram.record(seconds, series.labels | {ERROR: kind})
                 else:
                     series.record(seconds)
+            except Exception:
+                self._failures.log_first()
 
 
-class _Guard:
-    """Swallows the exceptions of its block. It logs only the first, because each record would repeat it."""
+class _Failures:
+    """The exceptions of OpenTelemetry. Only the first is logged, because each record would repeat it."""
 
     _logged = False
 
-    def __enter__(self) -> None: ...
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
-        if not isinstance(error, Exception):
-            return False
+    def log_first(self) -> None:
+        """Call it while the exception is handled."""
         if not self._logged:
             self._logged = True
-            log.error("OpenTelemetry has failed, so spans are missing. Records are not affected", exc_info=error)
-        return True
+            log.exception("OpenTelemetry has failed, so spans are missing. Records are not affected")
 
 
 def _create_histogram(meter: metrics.Meter, name: str, description: str) -> metrics.Histogram:
