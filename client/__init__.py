@@ -22,6 +22,7 @@ if __name__ == "client":
     raise ImportError("import logeion.client: a second copy of every class would be loaded under the name client")
 
 if TYPE_CHECKING:
+    from . import instance as instance
     from .aio.connecting import Client as Client
     from .aio.connecting import connect as connect
     from .consumer.consumer import Consumer as Consumer
@@ -52,6 +53,8 @@ if not TYPE_CHECKING:
     __all__ = sorted(_HOMES)
 
     def __getattr__(name: str) -> object:
+        if name == "instance":  # the manual uses this module as an attribute
+            return importlib.import_module(f"{__name__}.instance")
         if name not in _HOMES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         value = globals()[name] = getattr(importlib.import_module(f"{__name__}.{_HOMES[name]}"), name)

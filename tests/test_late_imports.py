@@ -219,7 +219,8 @@ def test_two_threads_begin_with_different_parts_of_the_admin_client(moment):
 
 def test_a_connection_loads_none_of_the_clients_that_use_it():
     program = """
-import sys, logeion.client.admin, logeion.client.net.cluster
+import sys, logeion.client.admin
+logeion.client.instance.keep_partitions, logeion.client.Cluster
 parts = tuple(f"logeion.client.{part}." for part in ("aio", "admin", "consumer", "producer", "queues"))
 assert not (loaded := [name for name in sys.modules if name.startswith(parts)]), loaded
 """

@@ -19,7 +19,7 @@ import threading
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-PRELOADED = ("logeion.cli.main", "logeion.client.aio", "rich.console", "rich.table", "urllib.request")
+PRELOADED = ("logeion.cli.main", "logeion.aio", "rich.console", "rich.table", "urllib.request")
 
 
 def read_context() -> tuple[object, ...]:
