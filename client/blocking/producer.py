@@ -445,6 +445,7 @@ class Producer:
             for hold in holds:  # a signal's handler has raised
                 hold()
             if span is not None:
+                future._waiting = None  # a cycle with its ``SpanEnder``, which the garbage collector cannot see
                 span.end(error)
             raise
         return future

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import subprocess
 import sys
 from collections.abc import Callable
@@ -20,6 +21,7 @@ from opentelemetry.sdk.trace import SpanProcessor
 import logeion
 from logeion import Client, aio
 from logeion.client import telemetry
+from logeion.client.blocking.producer import SendFuture
 from logeion.client.errors import ClosedError
 from logeion.compat.kafka import KafkaConsumer
 from logeion.wire.errors import LogeionError
@@ -151,7 +153,10 @@ def test_a_send_that_fails_ends_its_span(client: Client, bootstrap: str, watch: 
     assert [watch.total(SENT, name, type(error).__name__) for error in errors] == [1, 1]
     with pytest.raises(ClosedError) as closed:
         producer.send(name, b"")
-    errors.append(closed.value)
+    errors.append(closed.value.with_traceback(None))
+    del closed
+    gc.collect()
+    assert not [it for it in gc.get_objects() if type(it) is SendFuture and it._producer is producer and it._waiting]
 
     async def program() -> None:
         async with aio.Producer(bootstrap_servers=bootstrap) as producer:
