@@ -7,7 +7,7 @@ the work. Either way the SDK's own aggregations get each value.
 from __future__ import annotations
 
 import sys
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 from opentelemetry import context, metrics, trace
@@ -25,21 +25,16 @@ class _Measurement(msgspec.Struct, gc=False):
     value: float
 
 
-class _Binding(NamedTuple):
-    """Where the SDK keeps the aggregations of one set of labels."""
-
-    instrument: Any
-    storages: object  # the SDK replaces this mapping when a reader comes or goes
-    places: list[tuple[dict[object, Any], object]]  # for each view of each reader: its aggregations, and our key
-
-
 class Series:
     """A histogram with one set of labels. Any thread may record."""
 
     def __init__(self, histogram: metrics.Histogram, labels: Attributes) -> None:
         self.histogram: metrics.Histogram = histogram
         self.labels: Attributes = labels
-        self._binding: _Binding | None = None
+        self._instrument: Any = None
+        # Our key among the aggregations of each view. The aggregations and their containers are not kept: if the SDK
+        # replaced one, the values would be lost without a sign.
+        self._keys: dict[object, object] = {}
         self._may_bind = True
         self._unsampled: object = None  # the last context without a sampled span: the sends of a batch all end in one
 
@@ -48,7 +43,7 @@ class Series:
         try:
             if self._may_bind and value >= 0 and self._aggregate(value):
                 return
-        except AttributeError, TypeError:
+        except AttributeError, LookupError, TypeError:
             self._may_bind = False
         self.histogram.record(value, self.labels)
 
@@ -59,32 +54,33 @@ class Series:
             if trace.get_current_span(current).get_span_context().trace_flags.sampled:
                 return False
             self._unsampled = current
-        binding = self._binding
-        if binding is None or binding.storages is not binding.instrument._measurement_consumer._reader_storages:
-            if (binding := _bind_labels(self.histogram, self.labels)) is None:
-                return False
-            self._binding = binding
-        found: list[Any] = [aggregations.get(key) for aggregations, key in binding.places]
-        if None in found or not binding.instrument._is_enabled():
+        if (instrument := self._instrument) is None:
+            instrument = self._instrument = _find_instrument(self.histogram)
+        if instrument is None or not instrument._is_enabled():
             return False
+        found = []
+        for storage in instrument._measurement_consumer._reader_storages.values():
+            for match in storage._get_or_init_view_instrument_match(instrument):
+                aggregation = match._attributes_aggregation.get(self._keys.get(match._view) or self._make_key(match))
+                if aggregation is None:
+                    return False
+                found.append(aggregation)
         for aggregation in found:
             aggregation.aggregate(_Measurement(value), False)
         return True
 
+    def _make_key(self, match: Any) -> object:
+        names = match._view._attribute_keys
+        kept = {name: label for name, label in self.labels.items() if names is None or name in names}
+        key = self._keys[match._view] = sys.modules[type(match).__module__]._hash_attributes(kept)
+        return key
 
-def _bind_labels(histogram: metrics.Histogram, labels: Attributes) -> _Binding | None:
+
+def _find_instrument(histogram: metrics.Histogram) -> Any:
     """None if the histogram is not the SDK's, or if any value may become an exemplar."""
     # A proxy stands for the histogram of a global provider that is set after ``instrument``.
     instrument: Any = getattr(histogram, "_real_instrument", histogram)
     if type(instrument).__module__ != _SDK_INSTRUMENTS:
         return None
-    consumer = instrument._measurement_consumer
-    if type(consumer._sdk_config.exemplar_filter).__name__ not in _KNOWN_FILTERS:
-        return None
-    storages, places = consumer._reader_storages, []
-    for storage in storages.values():
-        for match in storage._get_or_init_view_instrument_match(instrument):
-            names = match._view._attribute_keys
-            kept = {name: label for name, label in labels.items() if names is None or name in names}
-            places.append((match._attributes_aggregation, sys.modules[type(match).__module__]._hash_attributes(kept)))
-    return _Binding(instrument, storages, places)
+    exemplar_filter = instrument._measurement_consumer._sdk_config.exemplar_filter
+    return instrument if type(exemplar_filter).__name__ in _KNOWN_FILTERS else None

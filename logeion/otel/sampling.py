@@ -6,6 +6,7 @@ import copy
 from typing import Any, cast
 
 from opentelemetry import trace
+from opentelemetry.context import Context
 
 from .headers import format_traceparent, is_sampled_traceparent
 
@@ -83,4 +84,17 @@ def _find_ratio_sampler(tracer: Any) -> Any:
     root = getattr(tracer.sampler, "_root", None)
     is_ratio = (type(root).__module__, type(root).__name__) == (_SDK_SAMPLERS, "TraceIdRatioBased")
     is_known = type(tracer).__module__ == _SDK_TRACERS and hasattr(tracer, "_is_enabled")
-    return root if is_ratio and is_known and hasattr(tracer.id_generator, "is_trace_id_random") else None
+    is_known = is_known and hasattr(tracer.id_generator, "is_trace_id_random")
+    return root if is_ratio and is_known and _decides_by_bound(root) else None
+
+
+def _decides_by_bound(sampler: Any) -> bool:
+    """Whether the sampler decides as ``Sample.decide`` does. By another rule, a trace would have to pass both."""
+    try:
+        limit, bound = sampler.TRACE_ID_LIMIT, sampler.bound
+        return all(
+            sampler.should_sample(Context(), trace_id, "").decision.is_sampled() == (trace_id & limit < bound)
+            for trace_id in (2**127 | low for low in (0, max(bound - 1, 0), bound, limit))
+        )
+    except AttributeError, TypeError:
+        return False

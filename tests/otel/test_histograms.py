@@ -96,3 +96,20 @@ def test_an_sdk_with_other_insides_gets_each_value(measured: list[float], monkey
     for value in (1, 2, 3):
         series.record(value)
     assert (measured, [point.sum for point in watch.points("time")]) == ([1, 2, 3], [6])
+
+
+@pytest.mark.parametrize("lost", ["aggregations", "matches"])
+def test_no_value_is_lost_if_the_sdk_begins_its_storage_anew(lost: str) -> None:
+    """A later SDK might do that after a fork, or to forget idle labels."""
+    watch = Watch()
+    series = Series(watch.meters.get_meter("test").create_histogram("time"), LABELS[0])
+    series.record(9)
+    series.record(9)
+    [storage] = watch.meters._measurement_consumer._reader_storages.values()
+    if lost == "matches":
+        storage._instrument_view_instrument_matches.clear()
+    else:
+        storage._instrument_view_instrument_matches[series.histogram][0]._attributes_aggregation = {}
+    for value in (1, 2, 3):
+        series.record(value)
+    assert [point.sum for point in watch.points("time")] == [6]

@@ -144,3 +144,16 @@ def test_a_send_outside_the_sample_keeps_the_programs_baggage_and_a_forwarded_re
     context.detach(token)
     handling.end()
     assert sent == [[("own", None), *UNSAMPLED], [other], [*UNSAMPLED, ("baggage", b"b=2")]]
+
+
+def test_an_sdk_whose_ratio_sampler_has_another_rule_decides_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    def keep_large_ids(_: object, parent_context: object, trace_id: int, *more: object, **named: object) -> object:
+        is_kept = trace_id % 2**56 >= 2**55
+        return sampling.SamplingResult(sampling.Decision.RECORD_AND_SAMPLE if is_kept else sampling.Decision.DROP)
+
+    monkeypatch.setattr(sampling.TraceIdRatioBased, "should_sample", keep_large_ids)
+    watch, ids = Watch(), SeededIds(True)
+    watch.traces.sampler, watch.traces.id_generator = sampling.ParentBasedTraceIdRatio(0.5), SeededIds(True)
+    tracer = Tracer(watch.traces.get_tracer("logeion"), watch.meters.get_meter("logeion"))
+    kept = [tracer.send("out", ())[0].keeps_place for _ in range(40)]
+    assert kept == [ids.generate_trace_id() % 2**56 >= 2**55 for _ in range(40)]
