@@ -86,9 +86,7 @@ class GroupOffsets:
         """
         names = sorted(groups)
         found: dict[str, dict[TopicPartition, CommittedOffset] | LogeionError] = {}
-        with contextlib.suppress(LogeionError):
-            for at in range(0, len(names), GROUPS_TOGETHER):
-                await self._fetch_offsets_batched(names[at : at + GROUPS_TOGETHER], partitions, stable, found)
+        found.update(await self.fetch_offsets_together(names, partitions, stable=stable))
 
         async def fetch_one_group(group: str) -> None:
             try:
@@ -101,21 +99,21 @@ class GroupOffsets:
         await for_each_concurrently([group for group in names if group not in found], fetch_one_group)
         return found
 
-    async def _fetch_offsets_batched(
-        self,
-        groups: list[str],
-        partitions: Sequence[TopicPartition] | None,
-        stable: bool,
-        found: dict[str, dict[TopicPartition, CommittedOffset] | LogeionError],
-    ) -> None:
-        for node, asked in (await self.sort_by_coordinator(groups)).items():
-            answer = await self._cluster.call(
-                OFFSET_FETCH, _build_offset_fetch_request(asked, partitions, stable), node=node
-            )
-            for row in cast(apis.OffsetFetchResponse, answer).groups:
-                if row.group_id in asked:
-                    with contextlib.suppress(KafkaError):
-                        found[row.group_id] = _parse_committed_offsets(row.group_id, row)
+    async def fetch_offsets_together(
+        self, groups: list[str], partitions: Sequence[TopicPartition] | None = None, *, stable: bool = False
+    ) -> dict[str, dict[TopicPartition, CommittedOffset]]:
+        """The offsets of those groups whose coordinators tell them at the first attempt, many in one request."""
+        found = {}
+        with contextlib.suppress(LogeionError):
+            for at in range(0, len(groups), GROUPS_TOGETHER):
+                for node, asked in (await self.sort_by_coordinator(groups[at : at + GROUPS_TOGETHER])).items():
+                    request = _build_offset_fetch_request(asked, partitions, stable)
+                    answer = await self._cluster.call(OFFSET_FETCH, request, node=node)
+                    for row in cast(apis.OffsetFetchResponse, answer).groups:
+                        if row.group_id in asked:
+                            with contextlib.suppress(KafkaError):
+                                found[row.group_id] = _parse_committed_offsets(row.group_id, row)
+        return found
 
     async def sort_by_coordinator(self, groups: list[str]) -> dict[int, list[str]]:
         """The groups by their coordinators' node ids, without those for which one request names none."""

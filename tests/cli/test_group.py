@@ -13,7 +13,9 @@ import pytest
 import logeion as logeion_client
 from logeion.cli.admin import lag
 from logeion.client.admin.places import offsets_for_timestamp
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.net.cluster import Cluster
+from logeion.errors import CoordinatorNotAvailableError
 from tests.cli.commands import as_json, logeion
 from tests.cli.terminals import at_terminal
 from tests.harness.broker import running_broker
@@ -160,3 +162,23 @@ def test_the_lag_of_many_groups_takes_few_requests_and_equals_that_of_each(
             assert await offsets_for_timestamp(cluster, some, -1) == {some[0]: 1, some[2]: 1}
 
     asyncio.run(compare())
+
+
+def test_the_lag_of_all_groups_ends_at_the_first_group_whose_offsets_fail(
+    bootstrap: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each failure may take the whole deadline."""
+    asked: list[str] = []
+
+    async def fail(_: GroupOffsets, group: str, *more: object, **named: object) -> None:
+        asked.append(group)
+        raise CoordinatorNotAvailableError(group)
+
+    async def find_none(*_: object) -> dict[int, list[str]]:
+        return {}
+
+    monkeypatch.setattr(GroupOffsets, "sort_by_coordinator", find_none)
+    monkeypatch.setattr(GroupOffsets, "fetch_offsets_with_metadata", fail)
+    with pytest.raises(CoordinatorNotAvailableError):
+        asyncio.run(lag._fetch_positions(Cluster(bootstrap), [f"g{n}" for n in range(3 * lag.AT_ONCE)]))
+    assert len(asked) <= lag.AT_ONCE

@@ -19,7 +19,6 @@ from logeion.client.positions import TopicPartition
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
-    LogeionError,
 )
 from logeion.progress.facts import Bounds
 
@@ -99,13 +98,17 @@ async def fetch_all_groups_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[R
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
         print_err(f"warning: this user may not describe {format_count(len(denied), 'group')}: {names}")
     infos = [info for group in shown if (info := found[group.group]) is not None]
-    committed = await GroupOffsets(cluster).committed_for_groups(info.group for info in infos)
-    positions = []
-    for info in infos:
-        if isinstance(offsets := committed[info.group], LogeionError):
-            raise offsets
-        positions.append({where: its.offset for where, its in offsets.items()})
+    positions = await _fetch_positions(cluster, [info.group for info in infos])
     return list(zip(infos, await fetch_lag_rows(infos, positions, cluster), strict=True))
+
+
+async def _fetch_positions(cluster: Cluster, names: list[str]) -> list[dict[TopicPartition, int]]:
+    """Each group's committed offsets. The first error ends it: ``committed_for_groups`` would wait for each group."""
+    together = await GroupOffsets(cluster).fetch_offsets_together(names)
+    found = {name: {where: its.offset for where, its in offsets.items()} for name, offsets in together.items()}
+    left = [name for name in names if name not in found]
+    found.update(zip(left, await gather_in_batches(Groups(cluster).group_offsets, left), strict=True))
+    return [found[name] for name in names]
 
 
 async def fetch_lag_rows(
