@@ -9,9 +9,10 @@ import logging
 import os
 import time
 from collections.abc import Sequence
-from functools import lru_cache
-from typing import Any
+from functools import cached_property, lru_cache, partial
+from typing import ClassVar
 
+import msgspec
 from opentelemetry import context, metrics, trace
 from opentelemetry.context import Context
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled
@@ -19,7 +20,9 @@ from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 from logeion.client import telemetry
 from logeion.client.telemetry import ERROR, GROUP, PARTITION, TOPIC, Headers, error_type_label
 
-from .headers import extract_context, inject_context
+from .headers import extract_context, find_traceparent, inject_context, parse_traceparent, set_traceparent
+from .histograms import Attributes, Series
+from .sampling import Sample
 
 log: logging.Logger = logging.getLogger("logeion.otel")
 
@@ -27,95 +30,116 @@ SYSTEM = {"messaging.system": "kafka"}
 OFFSET = "messaging.kafka.offset"
 BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10)
 LINKS_MAX = 128  # by default the SDK keeps no more
+SERIES_MAX = 1024
 
-Attributes = dict[str, str | int]
+# A context holds its span under this key. With it, a scope takes one copy of its parent instead of three.
+[_SPAN_KEY] = trace.set_span_in_context(trace.INVALID_SPAN, Context())
+_NO_PARENT = Context()
 
 
 class Tracer:
     """Begins spans, and records their durations."""
 
     def __init__(self, tracer: trace.Tracer, meter: metrics.Meter) -> None:
-        self._tracer = tracer
-        self._guard = _Guard()
-        self._sampler: tuple[object, bool] = None, False  # the last one seen, and whether it follows parents
+        self._sample = Sample(tracer)
+        self._failures = _Failures()
         self._times_all = os.environ.get("LOGEION_OTEL_DURATIONS") != "sampled"
-        self._sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
-        self._processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
+        sending = _create_histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
+        processing = _create_histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
+        self._sending = lru_cache(SERIES_MAX)(partial(_create_series, sending, "send"))
+        self._processing = lru_cache(SERIES_MAX)(partial(_create_series, processing, "process"))
 
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
-        current = context.get_current()
-        # Suppressing the instrumentation makes a new context, which is no ``_Scope``.
-        if type(current) is _Scope or is_instrumentation_enabled():
-            with self._guard:
-                parent, labels = _choose_parent_context(current, headers), _messaging_attributes("send", topic, "")
-                if self._sampler_drops_children(ids := _span_context(parent)):
-                    timer = _Timer(self._sending, labels, self._guard) if self._times_all else _NoSpan()
-                    return timer, inject_context(headers, parent, ids)
-                begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy())
-                span = self._wrap_span(begun, parent, self._sending, labels)
-                return span, inject_context(headers, span.context, span.context.ids)
+        if _is_enabled(current := context.get_current()):
+            try:
+                series = self._sending(topic)
+                if isinstance(decided := self._decide_send(current, headers), bytes):
+                    return self._start_timer(series, False), set_traceparent(headers, decided)
+                parent = _choose_parent_context(current, headers)
+                if self._sample.drops_children(ids := _span_context(parent)):
+                    return self._start_timer(series, False), inject_context(headers, parent, ids)
+                begun = decided.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, series.labels.copy())
+                span = self._wrap_span(begun, parent, series)
+                return span, inject_context(headers, span.context, begun.get_span_context())
+            except Exception:
+                self._failures.log_first()
         return _NoSpan(), headers
+
+    def _decide_send(self, current: Context, headers: Headers) -> bytes | trace.Tracer:
+        """``Sample.decide``, if the span's parent is no more than a header."""
+        if not current:
+            return self._sample.decide(find_traceparent(headers))
+        if type(current) is _Scope and type(span := current[_SPAN_KEY]) is _DroppedSpan:
+            is_own = not headers or find_traceparent(headers) in (b"", span.traceparent)
+            return span.traceparent if is_own else self._sample.tracer
+        return self._sample.tracer
 
     def inject_trace_context(self, headers: Headers) -> Headers:
         if is_instrumentation_enabled():
-            with self._guard:
+            try:
                 return inject_context(headers, _choose_parent_context(context.get_current(), headers))
+            except Exception:
+                self._failures.log_first()
         return headers
 
     def process(
         self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0
     ) -> telemetry.Span:
-        if is_instrumentation_enabled():
-            with self._guard:
+        if _is_enabled(context.get_current()):
+            try:
+                series, given = self._processing(topic, group), find_traceparent(headers)
+                if isinstance(decided := self._sample.decide(given), bytes):
+                    return self._wrap_span(_DroppedSpan(decided, bool(given)), _NO_PARENT, series)
                 parent = extract_context(headers)
-                if parent and self._sampler_drops_children(ids := _span_context(parent)):
-                    begun = trace.NonRecordingSpan(ids)
-                    return self._wrap_span(
-                        begun, parent, self._processing, _messaging_attributes("process", topic, group)
-                    )
+                if parent and self._sample.drops_children(ids := _span_context(parent)):
+                    return self._wrap_span(trace.NonRecordingSpan(ids), parent, series)
                 details: Attributes = {PARTITION: str(partition)}
                 if offset >= 0:  # a processor's timer has none
                     details[OFFSET] = offset
                 if attempt:
                     details["logeion.attempt"] = attempt
-                return self._start_process_span(group, topic, parent, [parent] if parent else [], details)
+                return self._start_process_span(decided, group, topic, parent, [parent] if parent else [], details)
+            except Exception:
+                self._failures.log_first()
         return _NoSpan()
 
     def start_batch_span(self, group: str, records: Sequence[tuple[str, Headers]]) -> telemetry.Span:
         if is_instrumentation_enabled():
-            with self._guard:
+            try:
                 topics = {topic for topic, _ in records}
                 origins = [extract_context(headers) for _, headers in records[:LINKS_MAX]]
                 details: Attributes = {"messaging.batch.message_count": len(records)}
-                return self._start_process_span(
-                    group, topics.pop() if len(topics) == 1 else "", Context(), origins, details
-                )
+                topic = topics.pop() if len(topics) == 1 else ""
+                return self._start_process_span(self._sample.tracer, group, topic, _NO_PARENT, origins, details)
+            except Exception:
+                self._failures.log_first()
         return _NoSpan()
 
     def _start_process_span(
-        self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes
+        self, tracer: trace.Tracer, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes
     ) -> _Span:
-        labels = _messaging_attributes("process", topic, group)
+        series = self._processing(topic, group)
         links = (
             [trace.Link(ids) for ids in map(_span_context, filter(None, origins)) if ids.is_valid] if origins else []
         )
         name = f"process {topic}".rstrip()
-        begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, labels | details, links)
-        return self._wrap_span(begun, parent, self._processing, labels)
+        begun = tracer.start_span(name, parent, trace.SpanKind.CONSUMER, series.labels | details, links)
+        return self._wrap_span(begun, parent, series)
 
-    def _wrap_span(self, begun: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes) -> _Span:
-        return _Span(begun, parent, durations, labels, self._guard, self._times_all)
+    def _wrap_span(self, begun: trace.Span, parent: Context, series: Series) -> _Span:
+        scope = _Scope({**parent, _SPAN_KEY: begun})
+        scope.outer, scope.ended = None, False
+        kept = None if type(begun) in (_DroppedSpan, trace.NonRecordingSpan) else begun
+        timer = self._start_timer(series, kept is not None and kept.is_recording())
+        return _Span(kept, scope, timer, self._failures)
 
-    def _sampler_drops_children(self, ids: trace.SpanContext) -> bool:
-        """Whether the sampler is sure to drop a child of this span. Such a child keeps its parent's ids."""
-        if ids.trace_flags.sampled or not ids.is_valid:
-            return False
-        # A proxy stands for the tracer of a global provider that was set after ``instrument``.
-        owner = trace.get_tracer_provider() if type(self._tracer) is trace.ProxyTracer else self._tracer
-        sampler = getattr(owner, "sampler", None)
-        if sampler is not self._sampler[0]:
-            self._sampler = sampler, _is_parent_based_sampler(sampler)
-        return self._sampler[1]
+    def _start_timer(self, series: Series, is_recording: bool) -> _NoSpan:
+        return _Timer(series, self._failures, time.perf_counter()) if self._times_all or is_recording else _NoSpan()
+
+
+def _is_enabled(current: Context) -> bool:
+    """Suppressing the instrumentation makes a new context, which is neither empty nor a ``_Scope``."""
+    return not current or type(current) is _Scope or is_instrumentation_enabled()
 
 
 def _choose_parent_context(current: Context, headers: Headers) -> Context:
@@ -127,39 +151,39 @@ def _choose_parent_context(current: Context, headers: Headers) -> Context:
     return current
 
 
-def _is_parent_based_sampler(sampler: Any) -> bool:
-    """Whether this is a sampler of the SDK itself that drops each span whose parent is not sampled."""
-    return type(sampler).__module__ == "opentelemetry.sdk.trace.sampling" and bool(
-        sampler.get_description().endswith(
-            "remoteParentNotSampled:AlwaysOffSampler,localParentSampled:AlwaysOnSampler,"
-            "localParentNotSampled:AlwaysOffSampler}"
-        )
-    )
+class _DroppedSpan(trace.NonRecordingSpan):
+    """A span outside the sample. Its ids are parsed only if the program asks for them."""
+
+    def __init__(self, traceparent: bytes, is_remote: bool) -> None:
+        self.traceparent, self._is_remote = traceparent, is_remote
+
+    @cached_property
+    def _context(self) -> trace.SpanContext:  # type: ignore[override]
+        return parse_traceparent(self.traceparent, is_remote=self._is_remote)
+
+    def get_span_context(self) -> trace.SpanContext:
+        return self._context
 
 
 class _Scope(Context):
     """The context of a span. ``outer`` is the one to go back to, once the span is entered."""
 
-    ids: trace.SpanContext
-    outer: Context | None = None
-    ended = False
+    __slots__ = ("ended", "outer")
+
+    outer: Context | None
+    ended: bool
 
 
-class _Span:
-    def __init__(
-        self,
-        span: trace.Span,
-        parent: Context,
-        durations: metrics.Histogram,
-        labels: Attributes,
-        guard: _Guard,
-        times_all: bool,
-    ) -> None:
-        self._guard = guard
-        self._span = None if type(span) is trace.NonRecordingSpan else span  # None: nothing is left to record
-        self.context = _Scope(trace.set_span_in_context(span, parent))
-        self.context.ids = span.get_span_context()
-        self._timer = _Timer(durations, labels, guard) if times_all or span.is_recording() else _NoSpan()
+class _Span(msgspec.Struct, eq=False):
+    # A Struct, because each record makes one, and an ``__init__`` in Python is slow.
+    _span: trace.Span | None  # None: nothing is left to record
+    context: _Scope
+    _timer: _NoSpan
+    _failures: _Failures
+
+    @property
+    def keeps_place(self) -> bool:
+        return self._span is not None
 
     def enter(self) -> None:
         if self.context.outer is None:
@@ -169,10 +193,12 @@ class _Span:
     def stored(self, partition: int, offset: int) -> None:
         if self._span is None:
             return
-        with self._guard:
+        try:
             self._span.set_attribute(PARTITION, str(partition))
             if offset >= 0:
                 self._span.set_attribute(OFFSET, offset)
+        except Exception:
+            self._failures.log_first()
 
     def end(self, error: BaseException | str | None = None) -> None:
         scope = self.context
@@ -188,15 +214,21 @@ class _Span:
         if span is None:
             return
         if kind := error_type_label(error):
-            with self._guard:
+            try:
                 span.set_attribute(ERROR, kind)
                 span.set_status(trace.StatusCode.ERROR)
-        with self._guard:
+            except Exception:
+                self._failures.log_first()
+        try:
             span.end()
+        except Exception:
+            self._failures.log_first()
 
 
-class _NoSpan:
+class _NoSpan(msgspec.Struct, eq=False, gc=False):
     """Stands for a span that is suppressed, or could not begin."""
+
+    keeps_place: ClassVar[bool] = False
 
     def enter(self) -> None: ...
 
@@ -208,34 +240,33 @@ class _NoSpan:
 class _Timer(_NoSpan):
     """Records a duration, once. Alone, it stands for an unsampled ``send`` span."""
 
-    def __init__(self, durations: metrics.Histogram, labels: Attributes, guard: _Guard) -> None:
-        self._durations, self._labels, self._guard = durations, labels, guard
-        self._began: float | None = time.perf_counter()
+    _series: Series
+    _failures: _Failures
+    _began: float | None
 
     def end(self, error: BaseException | str | None = None) -> None:
         began, self._began = self._began, None
         if began is not None:
-            with self._guard:
-                kind = "" if error is None else error_type_label(error)
-                self._durations.record(
-                    time.perf_counter() - began, self._labels | {ERROR: kind} if kind else self._labels
-                )
+            try:
+                series, seconds = self._series, time.perf_counter() - began
+                if error is not None and (kind := error_type_label(error)):
+                    series.histogram.record(seconds, series.labels | {ERROR: kind})
+                else:
+                    series.record(seconds)
+            except Exception:
+                self._failures.log_first()
 
 
-class _Guard:
-    """Swallows the exceptions of its block. It logs only the first, because each record would repeat it."""
+class _Failures:
+    """The exceptions of OpenTelemetry. Only the first is logged, because each record would repeat it."""
 
     _logged = False
 
-    def __enter__(self) -> None: ...
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
-        if not isinstance(error, Exception):
-            return False
+    def log_first(self) -> None:
+        """Call it while the exception is handled."""
         if not self._logged:
             self._logged = True
-            log.error("OpenTelemetry has failed, so spans are missing. Records are not affected", exc_info=error)
-        return True
+            log.exception("OpenTelemetry has failed, so spans are missing. Records are not affected")
 
 
 def _create_histogram(meter: metrics.Meter, name: str, description: str) -> metrics.Histogram:
@@ -245,15 +276,14 @@ def _create_histogram(meter: metrics.Meter, name: str, description: str) -> metr
         return meter.create_histogram(name, "s", description)
 
 
-@lru_cache(maxsize=1024)
-def _messaging_attributes(operation: str, topic: str, group: str) -> Attributes:
+def _create_series(histogram: metrics.Histogram, operation: str, topic: str, group: str = "") -> Series:
     labels: Attributes = {**SYSTEM, "messaging.operation.name": operation, "messaging.operation.type": operation}
     if topic:
         labels[TOPIC] = topic
     if group:
         labels[GROUP] = group
-    return labels
+    return Series(histogram, labels)
 
 
 def _span_context(of: Context) -> trace.SpanContext:
-    return of.ids if type(of) is _Scope else trace.get_current_span(of).get_span_context()
+    return trace.get_current_span(of).get_span_context()
