@@ -108,26 +108,23 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
         decodes_text=bool(wanted.undecided_max),
         decodes_field=bool(wanted.whole_bytes),
     )
-    likely = {record.offset for record in ([] if is_hidden else wanted.narrow_unless_framed(records))}
-    cost = 0
-    for record in reversed(records) if wanted.backward else records:
-        cost += RECORD_COST + HEADER_COST * len(record.headers) + count_record_bytes(record)
-        if not found.low <= record.offset < found.high:
-            continue
-        if (
-            record.offset in likely
-            and may_match(record)
-            and not _add_record(record, _format_record(record, header, transaction, wanted), wanted, found)
-        ):
+    low, high = found.low, found.high
+    in_range = [record for record in (reversed(records) if wanted.backward else records) if low <= record.offset < high]
+    for record in filter(may_match, () if is_hidden else wanted.narrow_unless_framed(in_range)):
+        if not _add_record(record, _format_record(record, header, transaction, wanted), wanted, found):
             # This record is the first of the next search.
+            found.searched += in_range.index(record)
             _mark_range_searched(found, wanted, record.offset + 1, record.offset)
             return BUDGET
-        found.searched += 1
         if _has_reached_limit(found, wanted):
+            found.searched += in_range.index(record) + 1
             _mark_range_searched(found, wanted, record.offset, record.offset + 1)
-            return cost
+            return BUDGET
+    found.searched += len(in_range)
     _mark_range_searched(found, wanted, header.base_offset, header.next_offset)
-    return cost
+    return RECORD_COST * len(records) + sum(
+        [HEADER_COST * len(record.headers) + count_record_bytes(record) for record in records]
+    )
 
 
 def _add_record(record: Record, visible: ShownRecord, wanted: Search, found: Found) -> bool:
