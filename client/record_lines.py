@@ -11,13 +11,11 @@ Bytes that are not valid UTF-8 are shown as ``\\xNN``. The line then also has ``
 from __future__ import annotations
 
 import codecs
-import json
-from base64 import b64encode
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
-from json.encoder import encode_basestring
-from typing import NamedTuple
+
+import msgspec
 
 from logeion.wire.records import Record
 
@@ -26,82 +24,117 @@ NO_TIMESTAMP = -1
 # Invalid bytes are slow to decode, and no other thread runs during one call. So one call gets only ``SLICE`` bytes.
 SLICE = 8_192
 
-
-class Decoded(NamedTuple):
-    """A record with its decoded parts: by "key" and "value", the id or GUID of the schema and a JSON text."""
-
-    record: Record
-    parts: dict[str, tuple[int | str, str]]
-    decimals: tuple[str, ...] = ()  # the value's fields that are numbers, although the JSON has them as strings
-
-    def to_json_text_record(self) -> Record:
-        """The record with the JSON texts in place of the bytes."""
-        raw, texts = self.record, json_by_part(self)
-        return Record(raw.offset, raw.timestamp, texts.get("key", raw.key), texts.get("value", raw.value), raw.headers)
+# It writes bytes as a string in base64.
+_encode = msgspec.json.Encoder().encode
 
 
-def json_by_part(record: Record | Decoded) -> dict[str, bytes]:
-    """The JSON of the "key" and the "value", as far as they are decoded."""
-    parts = record.parts if isinstance(record, Decoded) else {}
-    return {part: text.encode(errors="backslashreplace") for part, (_, text) in parts.items()}
+class Decoded(Record, kw_only=True, gc=False):
+    """A record as it is shown. A key or value that has the id or GUID of a schema here was replaced by its JSON."""
+
+    raw: Record
+    key_schema_id: int | str | None
+    value_schema_id: int | str | None
+    decimals: tuple[str, ...]  # the value's fields that are numbers, although the JSON has them as strings
 
 
-_encode = json.JSONEncoder(ensure_ascii=False).encode
+DecodedPart = tuple[int | str, str]
+"""The id or GUID of a schema, and the JSON of a key or value."""
 
 
-def encode_json_lines(topic: str, partition: int, records: Iterable[Record | Decoded]) -> bytes:
-    """The content of a file with these records."""
-    lines = [format_json_line(topic, partition, record) for record in records]
-    return "\n".join([*lines, ""]).encode(errors="backslashreplace")
-
-
-def format_json_line(topic: str, partition: int, record: Record | Decoded) -> str:
-    """The record as JSON, without a line end."""
-    record, decoded = record[:2] if isinstance(record, Decoded) else (record, {})
-    key, exact_key = _format_part("key", record.key, decoded)
-    value, exact_value = _format_part("value", record.value, decoded)
-    headers, exact_headers = _format_headers(record) if record.headers else ("[]", "")
-    time = format_iso_time(record.timestamp)
-    return (
-        f'{{"topic": {encode_basestring(topic)}, "partition": {partition}, "offset": {record.offset}, '
-        f'"timestamp": {record.timestamp}, "time": {"null" if time is None else encode_basestring(time)}, '
-        f'"key": {key}, "value": {value}, "headers": {headers}{exact_key}{exact_value}{exact_headers}}}'
+def with_decoded_parts(
+    record: Record, key: DecodedPart | None, value: DecodedPart | None, decimals: tuple[str, ...] = ()
+) -> Record:
+    """A ``Decoded``; the record itself if neither part is decoded."""
+    if key is None and value is None:
+        return record
+    return Decoded(
+        record.offset,
+        record.timestamp,
+        record.key if key is None else key[1].encode(errors="backslashreplace"),
+        record.value if value is None else value[1].encode(errors="backslashreplace"),
+        record.headers,
+        raw=record,
+        key_schema_id=None if key is None else key[0],
+        value_schema_id=None if value is None else value[0],
+        decimals=decimals,
     )
 
 
-def _format_part(name: str, content: bytes | None, decoded: dict[str, tuple[int | str, str]]) -> tuple[str, str]:
+def json_by_part(record: Record) -> dict[str, bytes]:
+    """The JSON of the "key" and the "value", as far as they are decoded."""
+    if not isinstance(record, Decoded):
+        return {}
+    parts = ("key", record.key_schema_id, record.key), ("value", record.value_schema_id, record.value)
+    return {part: text or b"" for part, schema_id, text in parts if schema_id is not None}
+
+
+def encode_json_lines(topic: str, partition: int, records: Iterable[Record]) -> bytes:
+    """The content of a file with these records."""
+    start = b'{"topic": %b, "partition": %d, "offset": ' % (_encode(topic), partition)
+    pieces: list[bytes] = []
+    timestamp, times = None, b""
+    for record in records:
+        # The records of a batch often share their time.
+        if record.timestamp != timestamp:
+            timestamp = record.timestamp
+            times = b', "timestamp": %d, "time": %b, "key": ' % (timestamp, _encode(format_iso_time(timestamp)))
+        if type(record) is Decoded:
+            key, exact_key = _format_decoded_part(b"key", record.raw.key, record.key_schema_id, record.key)
+            value, exact_value = _format_decoded_part(b"value", record.raw.value, record.value_schema_id, record.value)
+        else:
+            key, exact_key = _format_part(b"key", record.key)
+            value, exact_value = _format_part(b"value", record.value)
+        headers, exact_headers = _format_headers(record) if record.headers else (b"[]", b"")
+        pieces += (
+            start, b"%d" % record.offset, times, key, b', "value": ', value, b', "headers": ', headers,
+            exact_key + exact_value + exact_headers, b"}\n",
+        )  # fmt: skip
+    return b"".join(pieces)
+
+
+def _format_part(name: bytes, content: bytes | None) -> tuple[bytes, bytes]:
     """The JSON that shows a key or value, and the further fields that have its exact bytes."""
-    if content is None:
-        return "null", ""
-    if name in decoded:
-        schema_id, shown = decoded[name]
-        exact = f', "{name}_schema_id": {schema_id if isinstance(schema_id, int) else encode_basestring(schema_id)}'
-    else:
-        try:
-            return encode_basestring(content.decode()), ""
-        except UnicodeDecodeError:
-            shown, exact = encode_basestring(decode_text(content) or ""), ""
-    return shown, f'{exact}, "{name}_base64": "{_encode_base64(content)}"'
+    try:
+        return b"null" if content is None else _encode(content.decode()), b""
+    except UnicodeDecodeError:
+        return _encode(decode_text(content)), b', "%b_base64": %b' % (name, _encode(content))
 
 
-def _format_headers(record: Record) -> tuple[str, str]:
+def _format_decoded_part(
+    name: bytes, content: bytes | None, schema_id: int | str | None, shown: bytes | None
+) -> tuple[bytes, bytes]:
+    """As ``_format_part``, for a part that may have a schema."""
+    if schema_id is None or shown is None:
+        return _format_part(name, content)
+    return shown, b', "%b_schema_id": %b, "%b_base64": %b' % (name, _encode(schema_id), name, _encode(content))
+
+
+def _format_headers(record: Record) -> tuple[bytes, bytes]:
     """As ``_format_part``."""
-    headers = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
-    shown = _encode([[decode_text(name), decode_text(content)] for name, content in headers])
-    if all(_is_valid_utf8(name) and (content is None or _is_valid_utf8(content)) for name, content in headers):
-        return shown, ""
-    exact = [[_encode_base64(name), None if content is None else _encode_base64(content)] for name, content in headers]
-    return shown, f', "headers_base64": {_encode(exact)}'
+    try:
+        return _encode_spaced([(name, None if data is None else data.decode()) for name, data in record.headers]), b""
+    except UnicodeError:
+        exact = [(name.encode("utf-8", "surrogateescape"), content) for name, content in record.headers]
+        shown = [(decode_text(name), decode_text(content)) for name, content in exact]
+        return _encode_spaced(shown), b', "headers_base64": ' + _encode_spaced(exact)
 
 
-# The records of a batch often share their time.
-@lru_cache(maxsize=64)
+def _encode_spaced(value: object) -> bytes:
+    return msgspec.json.format(_encode(value), indent=0)
+
+
 def format_iso_time(timestamp_ms: int) -> str | None:
     """The time in ISO form; None without a timestamp, or for one outside of the calendar."""
-    if timestamp_ms == NO_TIMESTAMP:
+    seconds, milliseconds = divmod(timestamp_ms, 1000)
+    if timestamp_ms == NO_TIMESTAMP or (second := _format_second(seconds)) is None:
         return None
+    return f"{second}.{milliseconds:03}+00:00"
+
+
+@lru_cache(maxsize=64)
+def _format_second(seconds: int) -> str | None:
     try:
-        return (EPOCH + timedelta(milliseconds=timestamp_ms)).isoformat(timespec="milliseconds")
+        return (EPOCH + timedelta(0, seconds)).isoformat().removesuffix("+00:00")
     except OverflowError:
         return None
 
@@ -112,15 +145,3 @@ def decode_text(content: bytes | None) -> str | None:
         return None if content is None else content.decode(errors="backslashreplace")
     slices = (content[at : at + SLICE] for at in range(0, len(content), SLICE))
     return "".join(codecs.iterdecode(slices, "utf-8", "backslashreplace"))
-
-
-def _is_valid_utf8(content: bytes) -> bool:
-    try:
-        content.decode()
-    except UnicodeDecodeError:
-        return False
-    return True
-
-
-def _encode_base64(content: bytes) -> str:
-    return b64encode(content).decode("ascii")

@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import batched
 
 from .options import check_separator
 from .records import FORMULA
 
+# These patterns search the text of ``_join_cells``, in which each cell stands between two NULs. One search of all cells
+# is much faster than a search of each, if its pattern begins with one character or one set of them.
+#
 # Without quotes, the reader would drop the spaces, or might take another separator. DuckDB may take "#" for a comment,
 # and PostgreSQL takes "\." for the end of the data.
-_NEEDS_QUOTES = re.compile(r"\A(?:[\s\ufeff'#]|\\\.\Z|---)|\s\Z|[,;\t|\r\n\0]|  ")
+_NEEDS_QUOTES = (
+    re.compile(r"\0(?:[\s\ufeff'#]|\\\.(?=\0)|---)"),
+    re.compile(r"[,;\t|\r\n][^\0]*"),
+    re.compile(r"  [^\0]*"),
+)
+_FOLLOWS_SPACE = re.compile(r"\0(?<=\s\0)")
+_MAY_BE_FORMULA = re.compile(r"\0[^\w\0]")
 # A plus before a number, as in a phone number, is no formula. Reading still takes an apostrophe from such a cell.
 _PLUS_NUMBER = re.compile(r"\+[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?\Z")
 
@@ -33,29 +43,65 @@ class Writer:
         if set(null) & {separator, *'"\r\n'}:
             raise ValueError(f"the word for null must not have the separator, a quote or a line end: {null!r}")
         self._separator, self._guard, self._null, self._decimal = separator, guard, null, decimal
+        self._cell_needs_quotes = [(sign, re.compile(rf"{re.escape(sign)}[^\0]*")) for sign in ('"', separator)]
         self.guarded: str | None = None
         """The first cell that has got an apostrophe."""
 
     def line(self, cells: Iterable[str | None]) -> str:
         """One row, with its line end."""
-        safe = [self._escape_formula(cell) if cell else cell for cell in cells]
-        if safe == [""]:
-            return '""\n'  # many readers skip an empty line
+        row = list(cells)
+        return self.format_rows(row, len(row)) if row else "\n"
+
+    def format_rows(self, cells: Sequence[str | None], width: int) -> str:
+        """Internal: the lines of many rows. ``cells`` has them one after another, and each has ``width`` cells."""
+        written = [cell or "" for cell in cells]
+        text = _join_cells(written)
         # Quotes around all cells keep a reader from finding another separator.
-        quote_all = any(map(_NEEDS_QUOTES.search, filter(None, safe)))
-        return self._separator.join([self._format_cell(cell, quote_all) for cell in safe]) + "\n"
+        quoted_rows = {place // width for pattern in _NEEDS_QUOTES for place in _find_cells(pattern, text)}
+        quoted_rows.update([(place - 1) // width for place in _find_cells(_FOLLOWS_SPACE, text)])
+        for place in _find_cells(_MAY_BE_FORMULA, text) if self._guard else ():
+            if FORMULA.match(cell := written[place]) and not _PLUS_NUMBER.match(cell):
+                self.guarded = self.guarded or cell
+                written[place] = "'" + cell
+                quoted_rows.add(place // width)
+        if self._decimal != ".":
+            written = [cell.replace(".", self._decimal) if isinstance(cell, Number) else cell for cell in written]
+            text = _join_cells(written)
+        if len(quoted_rows) * width == len(cells):
+            quoted: Iterable[int] = range(len(cells))
+        else:
+            rows = [range(row * width, (row + 1) * width) for row in quoted_rows]
+            quoted = self._find_cells_to_quote(written, text).union(*rows)
+        for place in quoted:
+            if cell := written[place]:  # PostgreSQL refuses "" in a column of numbers
+                written[place] = f'"{cell.replace('"', '""')}"'
+        if self._null:
+            written = [self._null if cell is None else shown for cell, shown in zip(cells, written, strict=True)]
+        if width == 1:
+            # Many readers skip an empty line.
+            written = ['""' if cell == "" else shown for cell, shown in zip(cells, written, strict=True)]
+        return "\n".join([*map(self._separator.join, batched(written, width, strict=True)), ""])
 
-    def _escape_formula(self, cell: str) -> str:
-        if not self._guard or not FORMULA.match(cell) or _PLUS_NUMBER.match(cell):
-            return cell
-        self.guarded = self.guarded or cell
-        return "'" + cell
+    def _find_cells_to_quote(self, cells: list[str], text: str) -> set[int]:
+        """The places of the cells that need quotes, also if the rest of their row needs none."""
+        places = {place for place, cell in enumerate(cells) if cell == self._null} if self._null else set()
+        for sign, pattern in self._cell_needs_quotes:
+            if sign in text:
+                places.update(_find_cells(pattern, text))
+        return places
 
-    def _format_cell(self, cell: str | None, quote: bool) -> str:
-        if not cell:
-            return self._null if cell is None else ""  # PostgreSQL refuses "" in a column of numbers
-        if isinstance(cell, Number):
-            cell = cell.replace(".", self._decimal)
-        if quote or '"' in cell or self._separator in cell or cell == self._null:
-            return '"' + cell.replace('"', '""') + '"'
-        return cell
+
+def _join_cells(cells: list[str]) -> str:
+    """Each cell between two NULs. A cell's own NUL becomes a comma, which needs the same quotes."""
+    text = "\0".join(cells)
+    if text.count("\0") >= len(cells):
+        text = "\0".join([cell.replace("\0", ",") for cell in cells])
+    return f"\0{text}\0"
+
+
+def _find_cells(pattern: re.Pattern[str], text: str) -> Iterator[int]:
+    """For each match in the text of ``_join_cells``, the place of the cell in which it ends."""
+    place, counted = -1, 0
+    for found in pattern.finditer(text):
+        place += text.count("\0", counted, counted := found.end())
+        yield place

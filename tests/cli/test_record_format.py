@@ -13,12 +13,12 @@ WHERE = TopicPartition("orders", 2)
 
 def test_each_letter_prints_its_field():
     record = Record(7, 1000, None, b"tea", [("a", b"1"), ("b", None)])
-    printed = printer_for_format(r"%t %p %o %T %d [%k] %K %v %s %V %S %h %% \x25v\n", False)(WHERE, record)
+    printed = printer_for_format(r"%t %p %o %T %d [%k] %K %v %s %V %S %h %% \x25v\n", False)(WHERE, [record])
     assert printed == b"orders 2 7 1000 1970-01-01T00:00:01.000+00:00 [] -1 tea tea 3 3 a=1,b= % %v\n"
 
 
 def test_the_format_may_act_on_a_terminal_but_a_record_may_not():
-    assert printer_for_format(r"\x1b[1m%v", True)(WHERE, Record(value=b"\x1b[2J")) == b"\x1b[1m\\x1b[2J"
+    assert printer_for_format(r"\x1b[1m%v", True)(WHERE, [Record(value=b"\x1b[2J")]) == b"\x1b[1m\\x1b[2J"
 
 
 @pytest.mark.parametrize("text", ["%", "%v %", "%q", "%\n"])
@@ -30,4 +30,4 @@ def test_an_unknown_field_is_refused(text):
 @given(st.text(), st.binary())
 def test_escaped_text_and_any_value_are_printed_unchanged(text, value):
     escaped = text.replace("\\", "\\\\").replace("%", "%%")
-    assert printer_for_format(escaped + "%v", False)(WHERE, Record(value=value)) == text.encode() + value
+    assert printer_for_format(escaped + "%v", False)(WHERE, [Record(value=value)]) == text.encode() + value

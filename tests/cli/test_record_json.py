@@ -12,7 +12,7 @@ from hypothesis import given, seed, settings
 
 from logeion.cli.kit.terminal import ACTING, escape_json_for_terminal
 from logeion.cli.records.record_json import TIMESTAMP_MAX, Item, parse_record_line
-from logeion.client.record_lines import format_iso_time, format_json_line
+from logeion.client.record_lines import encode_json_lines, format_iso_time
 from logeion.wire.records import Record
 
 CONTENT = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
@@ -32,7 +32,7 @@ RECORDS = st.builds(
 @settings(max_examples=300, deadline=None, database=None)
 @given(RECORDS)
 def test_what_is_written_is_read_as_the_same_record(record: Record) -> None:
-    line = format_json_line("orders", 3, record)
+    line = encode_json_lines("orders", 3, [record]).decode().removesuffix("\n")
     assert "\n" not in line
     for told in (line, escape_json_for_terminal(line)):
         item = parse_record_line(told.encode())
@@ -60,7 +60,7 @@ def test_text_has_the_fields_it_always_had_and_no_others(value: str, key: str | 
     record = Record(
         5, timestamp, None if key is None else key.encode(), value.encode(), [("name", b"text"), ("name", None)]
     )
-    told = json.loads(format_json_line("t", 0, record))
+    told = json.loads(encode_json_lines("t", 0, [record]))
     assert told | {"time": None} == before | {"time": None} and list(told) == list(before)
     read = parse_record_line(json.dumps(before, ensure_ascii=False).encode())
     assert (read.key, read.value, read.timestamp_ms, list(read.headers)) == (
@@ -84,7 +84,7 @@ def test_the_headers_of_other_tools_are_read(headers: str) -> None:
 
 
 def test_bytes_that_are_no_text_are_shown_and_kept() -> None:
-    told = json.loads(format_json_line("t", 0, Record(0, -1, b"\xff", b"ok", [("caf\udce9", b"\xfe")])))
+    told = json.loads(encode_json_lines("t", 0, [Record(0, -1, b"\xff", b"ok", [("caf\udce9", b"\xfe")])]))
     assert (told["key"], told["key_base64"], told["value"]) == ("\\xff", "/w==", "ok")
     assert "value_base64" not in told and told["headers"] == [["caf\\xe9", "\\xfe"]]
     assert told["headers_base64"] == [["Y2Fm6Q==", "/g=="]]

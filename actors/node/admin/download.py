@@ -14,7 +14,7 @@ from logeion.client.admin.places import Place, resolve_target_offsets
 from logeion.client.consumer.open_transactions import describe_transaction, name_owners
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.client.record_lines import Decoded, encode_json_lines, json_by_part
+from logeion.client.record_lines import DecodedPart, encode_json_lines, json_by_part, with_decoded_parts
 from logeion.console.routes import Call, HttpError, Reply
 from logeion.wire.errors import OffsetOutOfRangeError
 from logeion.wire.records import Record
@@ -148,22 +148,21 @@ class Download:
     async def _decode_to_json(self, records: Sequence[Record]) -> list[dict[str, bytes]]:
         return [json_by_part(record) for record in await self._decode_records(records)]
 
-    async def _decode_records(self, records: Sequence[Record]) -> Sequence[Record | Decoded]:
+    async def _decode_records(self, records: Sequence[Record]) -> Sequence[Record]:
         """The same records, of which those with a schema are decoded. Raises ``HttpError``."""
         if not self._decodes or not may_have_schema_id(records):
             return records
         framed = [schema_framed_parts(record) for record in records]
         asking = self._ask_registry([part for parts in framed for part in parts])
         found = await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(asking, self._node_loop))
-        shown: list[Record | Decoded] = []
-        for record, (key, value) in zip(records, framed, strict=True):
-            parts = {}
-            if key and (decoded := found.get(key)):
-                parts["key"] = decoded.schema_id, decoded.text
-            if value and (decoded := found.get(value)):
-                parts["value"] = decoded.schema_id, decoded.text
-            shown.append(Decoded(record, parts) if parts else record)
-        return shown
+
+        def look_up(part: Whole | None) -> DecodedPart | None:
+            return (decoded.schema_id, decoded.text) if part and (decoded := found.get(part)) else None
+
+        return [
+            with_decoded_parts(record, look_up(key), look_up(value))
+            for record, (key, value) in zip(records, framed, strict=True)
+        ]
 
     async def _ask_registry(self, parts: list[Whole | None]) -> dict[Whole, m.DecodedPart]:
         """Only this method runs in Node's loop, which has the lanes."""

@@ -235,22 +235,16 @@ class _Lines:
 
 
 def _make_record_formatter(form: str | None, output: str) -> BatchPrinter:
-    from logeion.cli.records.record_format import format_value_lines, printer_for_format, printer_for_output
-    from logeion.client.record_lines import encode_json_lines
+    from logeion.cli.records.record_format import printer_for_format, printer_for_output
 
     if form is not None and output != "table":
         raise click.UsageError(f"--format and -o {output} both say how to print: leave one out")
-    if form is None and not stdout_is_terminal():
-        return (lambda tp, records: encode_json_lines(*tp, records)) if output == "json" else format_value_lines
+    if form is None:
+        return printer_for_output(output, stdout_is_terminal())
     try:
-        line = (
-            printer_for_output(output, stdout_is_terminal())
-            if form is None
-            else printer_for_format(form, stdout_is_terminal())
-        )
+        return printer_for_format(form, stdout_is_terminal())
     except ValueError as cause:
         raise click.UsageError(f"--format: {cause}") from None
-    return lambda tp, records: b"".join([line(tp, record) for record in records])
 
 
 async def _consume_and_print_records(

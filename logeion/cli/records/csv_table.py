@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import msgspec
 
@@ -19,9 +20,11 @@ from logeion.wire.records import Record
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _text = msgspec.json.Decoder(str).decode
+_encode = msgspec.json.Encoder().encode
 _NUMBER = re.compile(r"-?[0-9]+\.[0-9]+(?:[eE][-+]?[0-9]+)?")
 
-Cells = dict[str, str | None]
+Row = dict[str, Any]
+"""The JSON of each field in valid UTF-8, as bytes or as a ``msgspec.Raw``."""
 
 
 class CsvTable:
@@ -46,44 +49,46 @@ class CsvTable:
         self._writer = Writer(separator, guard=guard, null=null, decimal=decimal or ".")
         self._decimal = decimal
         self._may_need_commas = decimal == "," or (decimal is None and separator == ";")
+        # Only a decimal comma tells a number from a text.
+        self._number: Callable[[str], str] = Number if self._may_need_commas else str
         self._start = "\ufeff" if bom else ""
         self._terminal = terminal
         self._note = note
         self._noted: set[str] = set()
 
-    def format_records(self, tp: TopicPartition, records: Sequence[Record | Decoded]) -> bytes:
+    def format_records(self, tp: TopicPartition, records: Sequence[Record]) -> bytes:
         """The rows of these records, after the header if they are the first. Raises CliError."""
-        rows = []
-        for record in records:
-            raw = record.record if isinstance(record, Decoded) else record
-            where = f"offset {raw.offset} of {tp.topic}[{tp.partition}]"
-            if raw.value is not None:
-                rows.append((where, self._record_to_row(record, where)))
-            else:
-                self._warn_once("records without a value are left out, such as {}; -o json shows them", where)
-        lines = []
-        if rows and not self._columns:
-            lines.append(self._start + self._build_header([row for _, row in rows]))
-        for where, row in rows:
-            if not self._chosen and not row.keys() <= self._columns.keys():
-                names = Writer(guard=False).line(self._columns | row).rstrip("\n")
-                raise CliError(
-                    f"{where} has the field {next(name for name in row if name not in self._columns)!r}, "
-                    "which the header lacks: the output is incomplete",
-                    f"name the columns: --columns {shlex.quote(names)}",
-                )
-            cells = [row.get(name) for name in self._columns]
-            if self._may_need_commas:
-                self._warn_of_decimal_points(cells)
-            lines.append(self._writer.line(cells))
+        if (empty := next((record for record in records if record.value is None), None)) is not None:
+            self._warn_once("records without a value are left out, such as {}; -o json shows them", _locate(tp, empty))
+            records = [record for record in records if record.value is not None]
+        if not records:
+            return b""
+        rows = [self._record_to_row(tp, record) for record in records]
+        text = "" if self._columns else self._start + self._build_header(rows)
+        if not self._chosen:
+            self._check_header_has_fields(tp, records, rows)
+        cells = self._json_to_cells([row.get(name, b"null") for row in rows for name in self._columns])
+        if self._may_need_commas:
+            self._warn_of_decimal_points(cells)
+        text += self._writer.format_rows(cells, len(self._columns))
         if self._writer.guarded is not None:
             self._warn_once(
                 "text such as {} gets an apostrophe, so that no spreadsheet computes it; "
                 "for a database or a program, add --no-formula-guard",
                 format_cell_preview(self._writer.guarded),
             )
-        text = "".join(lines)
         return (escape_control_chars(text) if self._terminal else text).encode()
+
+    def _check_header_has_fields(self, tp: TopicPartition, records: Sequence[Record], rows: list[Row]) -> None:
+        if not (lacking := set[str]().union(*rows).difference(self._columns)):
+            return
+        record, row = next(pair for pair in zip(records, rows, strict=True) if not lacking.isdisjoint(pair[1]))
+        names = Writer(guard=False).line(self._columns | row).rstrip("\n")
+        raise CliError(
+            f"{_locate(tp, record)} has the field {next(name for name in row if name in lacking)!r}, "
+            "which the header lacks: the output is incomplete",
+            f"name the columns: --columns {shlex.quote(names)}",
+        )
 
     def _warn_once(self, text: str, example: str) -> None:
         if text not in self._noted:
@@ -91,13 +96,18 @@ class CsvTable:
             self._note("note: " + text.format(example))
 
     def _warn_of_decimal_points(self, cells: list[str | None]) -> None:
-        for cell in filter(_NUMBER.fullmatch, filter(None, cells)):
-            if self._decimal is None and isinstance(cell, Number):
-                self._warn_once("where decimal commas are usual, a spreadsheet misreads {}; add --decimal ,", cell)
-            elif self._decimal is not None and not isinstance(cell, Number):
-                self._warn_once("text such as {} keeps its point; import its column as text", format_cell_preview(cell))
+        if self._decimal is None:
+            numbers = (cell for cell in cells if isinstance(cell, Number))
+            if example := next(filter(_NUMBER.fullmatch, numbers), None):
+                self._warn_once("where decimal commas are usual, a spreadsheet misreads {}; add --decimal ,", example)
+        else:
+            texts = (cell for cell in cells if cell and "." in cell and not isinstance(cell, Number))
+            if example := next(filter(_NUMBER.fullmatch, texts), None):
+                self._warn_once(
+                    "text such as {} keeps its point; import its column as text", format_cell_preview(example)
+                )
 
-    def _build_header(self, rows: list[Cells]) -> str:
+    def _build_header(self, rows: list[Row]) -> str:
         found = dict.fromkeys(name for row in rows for name in row)
         for name in self._chosen:
             if name not in found and name != self._key_column:
@@ -115,39 +125,57 @@ class CsvTable:
         self._columns = dict.fromkeys(names)
         return self._writer.line(self._columns)
 
-    def _record_to_row(self, record: Record | Decoded, where: str) -> Cells:
-        decoded, decimals = record[1:] if isinstance(record, Decoded) else ({}, ())
-        record = record.to_json_text_record() if isinstance(record, Decoded) else record
+    def _record_to_row(self, tp: TopicPartition, record: Record) -> Row:
         try:
-            row = _value_to_cells(record.value or b"", "value" in decoded)
-            for name in decimals:
-                if _NUMBER.fullmatch(digits := row.get(name) or ""):
-                    row[name] = Number(digits)
+            row = _value_to_row(record)
             if self._key_column is None:
                 return row
-            key = _json_to_cell(record.key or b"") if "key" in decoded else (record.key or b"").decode()
+            if isinstance(record, Decoded) and record.key_schema_id is not None:
+                key_json = record.key
+            else:
+                key_json = _encode(None if record.key is None else record.key.decode())
         except UnicodeError:
-            raise CliError(f"{where} is not UTF-8 text: the output is incomplete", "-o json keeps all bytes") from None
-        if (row.get(self._key_column, key) or "") != (key or ""):
             raise CliError(
-                f"{where} has the key {key!r}, but another value in its field {self._key_column!r}",
+                f"{_locate(tp, record)} is not UTF-8 text: the output is incomplete", "-o json keeps all bytes"
+            ) from None
+        if self._key_column not in row:
+            return {self._key_column: key_json, **row}
+        key, field = self._json_to_cells([b'""' if record.key is None else key_json, row[self._key_column]])
+        if (field or "") != (key or ""):
+            raise CliError(
+                f"{_locate(tp, record)} has the key {key!r}, but another value in its field {self._key_column!r}",
                 "give --key-column a name that no field has",
             )
-        return row if self._key_column in row else {self._key_column: None if record.key is None else key, **row}
+        return row
+
+    def _json_to_cells(self, parts: list[Any]) -> list[str | None]:
+        """A string's text, None for null, and else the JSON as it is: a number keeps its digits."""
+        number = self._number
+        # One call decodes all parts. No JSON holds the byte 0.
+        return [
+            (_text(json) if "\\" in json else json[1:-1]) if json[0] == '"'
+            else None if json == "null"
+            else number(json) if json[-1].isdigit()
+            else json
+            for json in b"\0".join(parts).decode().split("\0")
+        ]  # fmt: skip
 
 
-def _value_to_cells(value: bytes, is_json: bool) -> Cells:
-    """The fields of an object. Any other value is the one cell "value"."""
+def _value_to_row(record: Record) -> Row:
+    """The fields of an object. Any other value is the one field "value". Raises UnicodeError."""
+    value = record.value or b""
     try:
-        return {name: _json_to_cell(bytes(part)) for name, part in _fields(value).items()}
+        row: Row = _fields(value)
     except msgspec.DecodeError, RecursionError:
-        if is_json:
-            return {"value": _json_to_cell(value)}
-        return {"value": Number(text) if _NUMBER.fullmatch(text := value.decode()) else text}
+        is_json = isinstance(record, Decoded) and record.value_schema_id is not None
+        return {"value": value if is_json or _NUMBER.fullmatch(text := value.decode()) else _encode(text)}
+    if not value.isascii():
+        b"\0".join(row.values()).decode()  # only here can the error name the record
+    for name in record.decimals if isinstance(record, Decoded) else ():
+        if name in row and _NUMBER.fullmatch(digits := str(row[name], "utf-8").strip('"')):
+            row[name] = digits.encode()
+    return row
 
 
-def _json_to_cell(json: bytes) -> str | None:
-    """A string's text, None for null, and else the JSON as it is: a number keeps its digits."""
-    if json.startswith(b'"'):
-        return _text(json)
-    return None if json == b"null" else Number(json.decode()) if json[-1:].isdigit() else json.decode()
+def _locate(tp: TopicPartition, record: Record) -> str:
+    return f"offset {record.offset} of {tp.topic}[{tp.partition}]"

@@ -13,7 +13,7 @@ from logeion.client.codecs import parse_registry_schema
 from logeion.client.errors import RegistryError, RegistryUnavailableError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.client.record_lines import Decoded
+from logeion.client.record_lines import DecodedPart, with_decoded_parts
 from logeion.client.registry.access import NoRegistryError
 from logeion.client.registry.api import Registry
 from logeion.client.registry.errands import put_with_eviction
@@ -52,64 +52,70 @@ class Decoding:
         self._misses = 0
         self._noted = False
 
-    async def decode_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
+    async def decode_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record]:
         """The same records, of which some are decoded. Raises CliError while the registry is away."""
         if self._registry is None:
             return records
-        shown: list[Record | Decoded] = []
+        shown: list[Record] = []
         for record in records:
-            parts = {}
-            named = dict(record.headers)
-            for part, data, header in (("key", record.key, KEY_HEADER), ("value", record.value, VALUE_HEADER)):
-                if data is not None and (data[:1] == b"\0" or header in named):
-                    try:
-                        if found := await self._decode_key_or_value(data, named.get(header)):
-                            parts[part] = found
-                    except (SchemaError, RegistryError) as error:
-                        self._warn_undecodable_once(
-                            f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error
-                        )
-            decimals = self._decimals.get(parts["value"][0], ()) if "value" in parts else ()
-            shown.append(Decoded(record, parts, decimals) if parts else record)
+            key = value = key_header = value_header = None
+            if record.headers:
+                named = dict(record.headers)
+                key_header, value_header = named.get(KEY_HEADER), named.get(VALUE_HEADER)
+            if (data := record.key) is not None and (key_header is not None or data[:1] == b"\0"):
+                key = await self._decode_part(data, key_header, "key", tp, record)
+            if (data := record.value) is not None and (value_header is not None or data[:1] == b"\0"):
+                value = await self._decode_part(data, value_header, "value", tp, record)
+            shown.append(with_decoded_parts(record, key, value, self._decimals.get(value[0], ()) if value else ()))
         return shown
 
-    async def _decode_key_or_value(self, data: bytes, header: bytes | None) -> tuple[int | str, str] | None:
-        """The schema's id and the JSON text; None for bytes that name no known schema."""
+    async def _decode_part(
+        self, data: bytes, header: bytes | None, part: str, tp: TopicPartition, record: Record
+    ) -> DecodedPart | None:
+        """None for bytes that name no known schema, or that do not fit it."""
         try:
             framed = parse_wire_format(data, header)
         except PayloadError:
             return None
         schema_id = framed.schema_id
-        if schema_id not in self._schemas:
-            if self._registry is None or (isinstance(schema_id, int) and schema_id <= 0):
+        try:
+            if (schema := self._schemas.get(schema_id) or await self._fetch_schema(schema_id)) is None:
                 return None
-            if time.monotonic() < self._asked.get(schema_id, -UNKNOWN_S) + UNKNOWN_S:
-                return None
-            put_with_eviction(self._asked, schema_id, time.monotonic())
-            try:
-                source = await self._registry.resolve_references(await self._registry.fetch_schema(schema_id))
-            except NoRegistryError:
+            payload, indexes = framed.payload_and_indexes(schema.format, schema.message_index_paths)
+            return schema_id, format_decoded_json(schema.decode(payload, indexes))
+        except (SchemaError, RegistryError) as error:
+            self._warn_undecodable_once(f"the {part} of {tp.topic}[{tp.partition}] at offset {record.offset}", error)
+            return None
+
+    async def _fetch_schema(self, schema_id: int | str) -> Schema | None:
+        """None if the registry is not asked for this id. Raises RegistryError, SchemaError, CliError."""
+        if self._registry is None or (isinstance(schema_id, int) and schema_id <= 0):
+            return None
+        if time.monotonic() < self._asked.get(schema_id, -UNKNOWN_S) + UNKNOWN_S:
+            return None
+        put_with_eviction(self._asked, schema_id, time.monotonic())
+        try:
+            source = await self._registry.resolve_references(await self._registry.fetch_schema(schema_id))
+        except NoRegistryError:
+            self._registry = None
+            if stdout_is_terminal():
+                print_err("note: a record seems to name a schema; with --registry URL it is decoded")
+            return None
+        except RegistryUnavailableError as error:
+            failed = as_cli_error(error)
+            raise CliError(failed.message, "--raw prints records without the registry", failed.exit_code) from error
+        except RegistryError as error:
+            self._misses += 1
+            if error.status == 401 or (self._misses >= MISSES_MAX and not self._schemas):
                 self._registry = None
-                if stdout_is_terminal():
-                    print_err("note: a record seems to name a schema; with --registry URL it is decoded")
+                print_err(f"note: all further records are {self._use} as with --raw: {error.message}")
                 return None
-            except RegistryUnavailableError as error:
-                failed = as_cli_error(error)
-                raise CliError(failed.message, "--raw prints records without the registry", failed.exit_code) from error
-            except RegistryError as error:
-                self._misses += 1
-                if error.status == 401 or (self._misses >= MISSES_MAX and not self._schemas):
-                    self._registry = None
-                    print_err(f"note: all further records are {self._use} as with --raw: {error.message}")
-                    return None
-                raise
-            put_with_eviction(self._schemas, schema_id, parse_registry_schema(source))
-            put_with_eviction(self._decimals, schema_id, _decimal_field_names(self._schemas[schema_id]))
-            del self._asked[schema_id]
-        schema = self._schemas[schema_id]
-        return schema_id, format_decoded_json(
-            schema.decode(*framed.payload_and_indexes(schema.format, schema.message_index_paths))
-        )
+            raise
+        schema = parse_registry_schema(source)
+        put_with_eviction(self._schemas, schema_id, schema)
+        put_with_eviction(self._decimals, schema_id, _decimal_field_names(schema))
+        del self._asked[schema_id]
+        return schema
 
     def _warn_undecodable_once(self, what: str, error: Exception) -> None:
         if not self._noted:

@@ -11,7 +11,7 @@ from logeion.cli.records.selection_options import Wanted
 from logeion.client.consumer.consumer import LATEST, Consumer
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition, partitions_by_topic
-from logeion.client.record_lines import Decoded, json_by_part
+from logeion.client.record_lines import json_by_part
 from logeion.wire.records import Record
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ class Matcher:
         self._cluster = cluster
         self._decoding: Decoding | None = None
 
-    async def decode_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record | Decoded]:
+    async def decode_records(self, tp: TopicPartition, records: Sequence[Record]) -> Sequence[Record]:
         """The same records, of which those with a schema are decoded. Raises CliError."""
         if self._cluster is None or not may_have_schema_id(records):
             return records

@@ -153,7 +153,7 @@ class Tombstones:
         for record, shown in zip(framed, decoded, strict=True):
             if isinstance(shown, Decoded):
                 self._reads_schemas = True
-                if keys := self._by_json.get(_normalize_json(shown.parts["key"][1])):
+                if keys := self._by_json.get(_normalize_json((shown.key or b"").decode())):
                     self._on_key_found(keys, tp, record)
 
     def _on_key_found(self, keys: list[bytes], tp: TopicPartition, record: Record) -> None:
