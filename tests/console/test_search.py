@@ -63,6 +63,13 @@ def test_searches_that_continue_each_other_find_each_match_once(offsets: list[in
 
 
 @pytest.mark.parametrize("backward", [False, True])
+def test_each_record_counts_as_searched_once_also_if_it_lacks_the_text(backward: bool) -> None:
+    data = batch_of(*range(20)) + batch_of(*range(20, 40))
+    found = pages(data, Search(partition=0, low=3, high=32, backward=backward, contains="7", limit=1))
+    assert [page.searched for page in found] == [5, 10, 10, 4]
+
+
+@pytest.mark.parametrize("backward", [False, True])
 def test_a_search_by_field_ends_before_a_value_that_it_has_no_room_to_send_whole(backward: bool) -> None:
     batch = build_batch([Record(offset, 0, None, bytes(10)) for offset in range(5)])
     found = pages(batch, Search(partition=0, high=5, backward=backward, field="id", whole_bytes=25))
