@@ -9,18 +9,14 @@ from itertools import batched
 from .options import check_separator
 from .records import FORMULA
 
-# These patterns search the text of ``_join_cells``, in which each cell stands between two NULs. One search of all cells
-# is much faster than a search of each, if its pattern begins with one character or one set of them.
-#
 # Without quotes, the reader would drop the spaces, or might take another separator. DuckDB may take "#" for a comment,
 # and PostgreSQL takes "\." for the end of the data.
-_NEEDS_QUOTES = (
-    re.compile(r"\0(?:[\s\ufeff'#]|\\\.(?=\0)|---)"),
-    re.compile(r"[,;\t|\r\n][^\0]*"),
-    re.compile(r"  [^\0]*"),
-)
+_START_NEEDS_QUOTES = re.compile(r"[\s\ufeff'#]|\\\.\Z|---")
+_SIGNS_NEED_QUOTES = (*",;\t|\r\n", "  ")
+# These two search the text of ``_join_cells``. They find the cells that begin with a sign, other than negative numbers,
+# and those that follow a cell which ends with a space.
+_STARTS_WITH_SIGN = re.compile(r"\0[^\w\0](?!(?<=-)[0-9][0-9.]*\0)")
 _FOLLOWS_SPACE = re.compile(r"\0(?<=\s\0)")
-_MAY_BE_FORMULA = re.compile(r"\0[^\w\0]")
 # A plus before a number, as in a phone number, is no formula. Reading still takes an apostrophe from such a cell.
 _PLUS_NUMBER = re.compile(r"\+[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?\Z")
 
@@ -43,7 +39,6 @@ class Writer:
         if set(null) & {separator, *'"\r\n'}:
             raise ValueError(f"the word for null must not have the separator, a quote or a line end: {null!r}")
         self._separator, self._guard, self._null, self._decimal = separator, guard, null, decimal
-        self._cell_needs_quotes = [(sign, re.compile(rf"{re.escape(sign)}[^\0]*")) for sign in ('"', separator)]
         self.guarded: str | None = None
         """The first cell that has got an apostrophe."""
 
@@ -57,12 +52,11 @@ class Writer:
         written = [cell or "" for cell in cells]
         text = _join_cells(written)
         # Quotes around all cells keep a reader from finding another separator.
-        quoted_rows = {place // width for pattern in _NEEDS_QUOTES for place in _find_cells(pattern, text)}
+        quoted_rows = {place // width for sign in _SIGNS_NEED_QUOTES for place in _find_cells_with(sign, text)}
         quoted_rows.update([(place - 1) // width for place in _find_cells(_FOLLOWS_SPACE, text)])
-        for place in _find_cells(_MAY_BE_FORMULA, text) if self._guard else ():
-            if FORMULA.match(cell := written[place]) and not _PLUS_NUMBER.match(cell):
-                self.guarded = self.guarded or cell
-                written[place] = "'" + cell
+        for place in _find_cells(_STARTS_WITH_SIGN, text):
+            written[place] = self._escape_formula(written[place])
+            if _START_NEEDS_QUOTES.match(written[place]):
                 quoted_rows.add(place // width)
         if self._decimal != ".":
             written = [cell.replace(".", self._decimal) if isinstance(cell, Number) else cell for cell in written]
@@ -82,21 +76,35 @@ class Writer:
             written = ['""' if cell == "" else shown for cell, shown in zip(cells, written, strict=True)]
         return "\n".join([*map(self._separator.join, batched(written, width, strict=True)), ""])
 
+    def _escape_formula(self, cell: str) -> str:
+        if not self._guard or not FORMULA.match(cell) or _PLUS_NUMBER.match(cell):
+            return cell
+        self.guarded = self.guarded or cell
+        return "'" + cell
+
     def _find_cells_to_quote(self, cells: list[str], text: str) -> set[int]:
         """The places of the cells that need quotes, also if the rest of their row needs none."""
-        places = {place for place, cell in enumerate(cells) if cell == self._null} if self._null else set()
-        for sign, pattern in self._cell_needs_quotes:
-            if sign in text:
-                places.update(_find_cells(pattern, text))
-        return places
+        like_null = [place for place, cell in enumerate(cells) if cell == self._null] if self._null else []
+        return {*like_null, *_find_cells_with('"', text), *_find_cells_with(self._separator, text)}
 
 
 def _join_cells(cells: list[str]) -> str:
-    """Each cell between two NULs. A cell's own NUL becomes a comma, which needs the same quotes."""
+    """Each cell between two NULs. One search of this text is much faster than a search of each cell.
+
+    A cell's own NUL becomes a comma, which needs the same quotes.
+    """
     text = "\0".join(cells)
     if text.count("\0") >= len(cells):
         text = "\0".join([cell.replace("\0", ",") for cell in cells])
     return f"\0{text}\0"
+
+
+def _find_cells_with(sign: str, text: str) -> Iterator[int]:
+    """The places of the cells that have this sign, in the text of ``_join_cells``."""
+    place, counted = -1, 0
+    while (found := text.find(sign, counted)) >= 0:
+        place += text.count("\0", counted, counted := text.index("\0", found))
+        yield place
 
 
 def _find_cells(pattern: re.Pattern[str], text: str) -> Iterator[int]:

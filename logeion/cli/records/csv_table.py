@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from itertools import repeat
 from typing import Any
 
 import msgspec
@@ -19,7 +20,8 @@ from logeion.csv.writer import Number
 from logeion.wire.records import Record
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-_text = msgspec.json.Decoder(str).decode
+_text = msgspec.json.Decoder(str | None).decode
+_texts = msgspec.json.Decoder(list[str | None]).decode
 _encode = msgspec.json.Encoder().encode
 _NUMBER = re.compile(r"-?[0-9]+\.[0-9]+(?:[eE][-+]?[0-9]+)?")
 
@@ -49,8 +51,6 @@ class CsvTable:
         self._writer = Writer(separator, guard=guard, null=null, decimal=decimal or ".")
         self._decimal = decimal
         self._may_need_commas = decimal == "," or (decimal is None and separator == ";")
-        # Only a decimal comma tells a number from a text.
-        self._number: Callable[[str], str] = Number if self._may_need_commas else str
         self._start = "\ufeff" if bom else ""
         self._terminal = terminal
         self._note = note
@@ -63,14 +63,18 @@ class CsvTable:
             records = [record for record in records if record.value is not None]
         if not records:
             return b""
-        rows = [self._record_to_row(tp, record) for record in records]
+        rows = self._records_to_rows(tp, records)
         text = "" if self._columns else self._start + self._build_header(rows)
         if not self._chosen:
             self._check_header_has_fields(tp, records, rows)
-        cells = self._json_to_cells([row.get(name, b"null") for row in rows for name in self._columns])
+        width = len(self._columns)
+        cells: list[str | None] = [None] * (width * len(rows))
+        for place, name in enumerate(self._columns):
+            column = list(map(dict.get, rows, repeat(name), repeat(b"null")))
+            cells[place::width] = _column_to_cells(column, marks_numbers=self._may_need_commas)
         if self._may_need_commas:
             self._warn_of_decimal_points(cells)
-        text += self._writer.format_rows(cells, len(self._columns))
+        text += self._writer.format_rows(cells, width)
         if self._writer.guarded is not None:
             self._warn_once(
                 "text such as {} gets an apostrophe, so that no spreadsheet computes it; "
@@ -125,40 +129,17 @@ class CsvTable:
         self._columns = dict.fromkeys(names)
         return self._writer.line(self._columns)
 
-    def _record_to_row(self, tp: TopicPartition, record: Record) -> Row:
-        try:
-            row = _value_to_row(record)
-            if self._key_column is None:
-                return row
-            if isinstance(record, Decoded) and record.key_schema_id is not None:
-                key_json = record.key
-            else:
-                key_json = _encode(None if record.key is None else record.key.decode())
-        except UnicodeError:
-            raise CliError(
-                f"{_locate(tp, record)} is not UTF-8 text: the output is incomplete", "-o json keeps all bytes"
-            ) from None
-        if self._key_column not in row:
-            return {self._key_column: key_json, **row}
-        key, field = self._json_to_cells([b'""' if record.key is None else key_json, row[self._key_column]])
-        if (field or "") != (key or ""):
-            raise CliError(
-                f"{_locate(tp, record)} has the key {key!r}, but another value in its field {self._key_column!r}",
-                "give --key-column a name that no field has",
-            )
-        return row
-
-    def _json_to_cells(self, parts: list[Any]) -> list[str | None]:
-        """A string's text, None for null, and else the JSON as it is: a number keeps its digits."""
-        number = self._number
-        # One call decodes all parts. No JSON holds the byte 0.
-        return [
-            (_text(json) if "\\" in json else json[1:-1]) if json[0] == '"'
-            else None if json == "null"
-            else number(json) if json[-1].isdigit()
-            else json
-            for json in b"\0".join(parts).decode().split("\0")
-        ]  # fmt: skip
+    def _records_to_rows(self, tp: TopicPartition, records: Sequence[Record]) -> list[Row]:
+        rows = []
+        for record in records:
+            try:
+                row = _value_to_row(record)
+                rows.append(row if self._key_column is None else _with_key(row, self._key_column, tp, record))
+            except UnicodeError:
+                raise CliError(
+                    f"{_locate(tp, record)} is not UTF-8 text: the output is incomplete", "-o json keeps all bytes"
+                ) from None
+        return rows
 
 
 def _value_to_row(record: Record) -> Row:
@@ -167,14 +148,48 @@ def _value_to_row(record: Record) -> Row:
     try:
         row: Row = _fields(value)
     except msgspec.DecodeError, RecursionError:
-        is_json = isinstance(record, Decoded) and record.value_schema_id is not None
+        is_json = type(record) is Decoded and record.value_schema_id is not None
         return {"value": value if is_json or _NUMBER.fullmatch(text := value.decode()) else _encode(text)}
     if not value.isascii():
-        b"\0".join(row.values()).decode()  # only here can the error name the record
-    for name in record.decimals if isinstance(record, Decoded) else ():
-        if name in row and _NUMBER.fullmatch(digits := str(row[name], "utf-8").strip('"')):
-            row[name] = digits.encode()
+        b",".join(row.values()).decode()  # only here can the error name the record
+    if type(record) is Decoded:
+        for name in record.decimals:
+            if name in row and _NUMBER.fullmatch(digits := str(row[name], "utf-8").strip('"')):
+                row[name] = digits.encode()
     return row
+
+
+def _with_key(row: Row, column: str, tp: TopicPartition, record: Record) -> Row:
+    """The row with the record's key in this column. Raises UnicodeError, CliError."""
+    if type(record) is Decoded and record.key_schema_id is not None:
+        key_json = record.key
+    else:
+        key_json = _encode(None if record.key is None else record.key.decode())
+    if column not in row:
+        return {column: key_json, **row}
+    key, field = _json_to_cells([b'""' if record.key is None else key_json, row[column]], marks_numbers=False)
+    if (field or "") != (key or ""):
+        raise CliError(
+            f"{_locate(tp, record)} has the key {key!r}, but another value in its field {column!r}",
+            "give --key-column a name that no field has",
+        )
+    return row
+
+
+def _column_to_cells(column: list[Any], *, marks_numbers: bool) -> list[str | None]:
+    """As ``_json_to_cells``. A column that has only strings and null takes one call."""
+    try:
+        return _texts(b"[%b]" % b",".join(column))
+    except msgspec.ValidationError:
+        return _json_to_cells(column, marks_numbers=marks_numbers)
+
+
+def _json_to_cells(parts: list[Any], *, marks_numbers: bool) -> list[str | None]:
+    """A string's text, None for null, and else the JSON as it is: a number keeps its digits."""
+    return [
+        _text(json) if json[0] in '"n' else Number(json) if marks_numbers and json[-1].isdigit() else json
+        for json in b"\0".join(parts).decode().split("\0")  # no JSON holds the byte 0
+    ]
 
 
 def _locate(tp: TopicPartition, record: Record) -> str:
