@@ -107,3 +107,9 @@ def test_a_row_of_csv_has_its_cells_and_does_not_depend_on_its_neighbours(separa
 def test_one_doubtful_cell_puts_its_whole_row_in_quotes_and_no_other(cell):
     cells = ["a b", "c#", cell, "d", "e", cell, "\\.f", "g'"]
     assert Writer(guard=False).format_rows(cells, 2) == f'a b,c#\n"{cell}","d"\n"e","{cell}"\n\\.f,g\'\n'
+
+
+def test_plain_values_keep_their_digits_also_if_json_has_no_such_number():
+    table = CsvTable(None, (), ";", False, False, lambda note: None, decimal=",")
+    records = [Record(value=value) for value in (b"01.50", b"null", b"1.5x")]
+    assert table.format_records(WHERE, records) == b"value\n01,50\nnull\n1.5x\n"

@@ -180,7 +180,7 @@ def _column_to_cells(column: list[Any], *, marks_numbers: bool) -> list[str | No
     """As ``_json_to_cells``. A column that has only strings and null takes one call."""
     try:
         return _texts(b"[%b]" % b",".join(column))
-    except msgspec.ValidationError:
+    except msgspec.DecodeError:  # another type, or digits such as 01.5, which are no JSON
         return _json_to_cells(column, marks_numbers=marks_numbers)
 
 
