@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import repeat
 from typing import Any
 
@@ -101,7 +101,7 @@ class CsvTable:
 
     def _warn_of_decimal_points(self, cells: list[str | None]) -> None:
         if self._decimal is None:
-            numbers = (cell for cell in cells if isinstance(cell, Number))
+            numbers: Iterator[str] = (cell for cell in cells if isinstance(cell, Number))
             if example := next(filter(_NUMBER.fullmatch, numbers), None):
                 self._warn_once("where decimal commas are usual, a spreadsheet misreads {}; add --decimal ,", example)
         else:
