@@ -68,6 +68,7 @@ class Cells:
 
     def __init__(self, options: Options) -> None:
         self._options = options
+        self._missing = frozenset(("", *options.nulls))
         self._currencies: dict[str, str] = {}
         self._marked: set[str] = set()  # the columns whose own cells show the decimal mark
         self._borrowed: dict[str, str] = {}  # by column, the note on a number that the file's mark has decided
@@ -94,6 +95,9 @@ class Cells:
 
     def convert_column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
         """The values of many cells without line ends, as ``make_converter`` gives, but faster. Raises CellError."""
+        if not self._missing.isdisjoint(cells):
+            filled = iter(self.convert_column(kind, column, [cell for cell in cells if cell not in self._missing]))
+            return [None if cell in self._missing else next(filled) for cell in cells]
         text, mark = "\n".join(cells) + "\n", self.known.get("--decimal")
         if kind in ("integer", "number") and _INTEGERS.fullmatch(text):
             return list(map(int if kind == "integer" else Decimal, cells))

@@ -13,7 +13,7 @@ from .cells import AmbiguousError, CellError, Cells
 from .layout import FIGURE, Layout, find_layout
 from .options import CsvError, Options, format_cell_preview, normalize_column_name
 from .records import BOM, GUARDED, TOO_MANY, Record, split_columns_fast, split_into_records
-from .text import NAME_ENCODING, ROW_MAX, UNDECODED, Text
+from .text import NAME_ENCODING, ROW_MAX, Text, has_undecoded_bytes
 from .totals import Totals, Verdict, is_total_label, may_have_total_label
 from .writer import Writer
 
@@ -42,7 +42,7 @@ class Row(NamedTuple):
     @property
     def where(self) -> str:
         """The row's place, for a message."""
-        return _format_row_location(self.number, self.line)
+        return format_row_location(self.number, self.line)
 
 
 def read(
@@ -151,6 +151,9 @@ class Reader:
         if columns is None or len(columns) not in layout.widths or not self._are_plain_data_rows(columns, text):
             return None
         values: dict[str, Sequence[Any]] = {name: columns[at] for at, name in self._names.items()}
+        for name, column in values.items() if options.nulls else ():
+            if options.types.get(name, "text") == "text":
+                values[name] = [None if cell in options.nulls else cell for cell in column]
         known = dict(self._cells.known)
         try:
             for name, _ in self._converters:
@@ -167,14 +170,14 @@ class Reader:
         return map(tuple.__new__, repeat(Row), zip(cells, keys, numbers, places, strict=False))
 
     def _are_plain_data_rows(self, columns: list[tuple[str, ...]], text: str) -> bool:
-        """Whether ``_extract_data_cells`` would take each of these rows as it is, and no cell is null."""
+        """Whether ``_extract_data_cells`` would take each of these rows as it is, and no null word is in quotes."""
         header = self._header.cells
         labelled = (column for column in columns if may_have_total_label("".join(column)))
         return not (
             (header and all(name in column for name, column in zip(header, columns, strict=False)))
             or any(any(columns[at]) for at in self._unnamed if at < len(columns))
-            or any(word in column for word in self._options.nulls for column in columns)
-            or (not text.isascii() and UNDECODED.search(text))
+            or any('"' + word.replace('"', '""') + '"' in text for word in self._options.nulls)
+            or has_undecoded_bytes(text)
             or (
                 self._totals
                 and may_have_total_label(text)
@@ -209,7 +212,7 @@ class Reader:
         names = {at: name for at, name in enumerate(layout.names) if name}
         self._unnamed = [at for at in range(max(layout.widths)) if at not in names]
         for at, name in names.items():
-            if UNDECODED.search(name):
+            if has_undecoded_bytes(name):
                 raise CsvError(
                     f"{place}, column {at + 1}: the encoding of {format_cell_preview(name)} is unknown", NAME_ENCODING
                 )
@@ -299,8 +302,8 @@ class Reader:
             if at < len(cells) and cells[at]:
                 hint = f"name all columns: --header-row {layout.header or 1} --columns A,B,…"
                 raise self._make_error(f"{format_cell_preview(cells[at])} is in a column without a name", hint, at)
-        if not text.isascii() and UNDECODED.search(text):
-            at = next(at for at, cell in enumerate(cells) if UNDECODED.search(cell))
+        if has_undecoded_bytes(text):
+            at = next(at for at, cell in enumerate(cells) if has_undecoded_bytes(cell))
             raw = cells[at][:60].encode(errors="surrogateescape" if self._text.encoding == "utf-8" else "replace")
             raise self._make_error(f"the encoding of {str(raw)[1:]} is unknown, or changes", NAME_ENCODING, at)
         if record.unguarded:
@@ -406,7 +409,7 @@ class Reader:
         column = (
             "" if at is None else f", column {format_cell_preview(self._names[at]) if at in self._names else at + 1}"
         )
-        return CsvError(f"{_format_row_location(self._number, self._line)}{column}: {problem}", hint)
+        return CsvError(f"{format_row_location(self._number, self._line)}{column}: {problem}", hint)
 
 
 def _suggest_unique_columns(layout: Layout) -> str:
@@ -421,5 +424,6 @@ def _suggest_unique_columns(layout: Layout) -> str:
     return shlex.quote(line) if len(line) <= 20_000 and line.isprintable() else "A,B,…"
 
 
-def _format_row_location(number: int, line: int) -> str:
+def format_row_location(number: int, line: int) -> str:
+    """The place of a row with this ``Row.number`` and ``Row.line``, for a message."""
     return f"row {number}" if number == line else f"row {number} (line {line})"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import codecs
 import io
-import re
 
 from logeion.transcoding import Transcoder, UnreadableError
 
@@ -12,9 +11,16 @@ from .options import CsvError
 
 # The most characters of a line, and of a row.
 ROW_MAX = 16 * 1024 * 1024
-# Bytes that could not be decoded stay in the text as these characters, so that the error can name their cell.
-UNDECODED = re.compile("[\ud800-\udfff]")
 NAME_ENCODING = 'name the encoding, such as --encoding cp1250, or save the file as "CSV UTF-8"'
+
+
+def has_undecoded_bytes(text: str) -> bool:
+    """Bytes that could not be decoded stay in the text as surrogates, so that the error can name their cell."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return True
+    return False
 
 
 class Text:

@@ -13,6 +13,8 @@ from .layout import FIGURE
 
 # The maximum number of rows that are added up, unless totals are to be skipped. Adding up is slow.
 SUMMED_ROWS = 1000
+# Most files have no total. So rows are added up only when one comes, or when they take about this many bytes.
+_UNSUMMED_MAX = 2_000_000
 # The maximum number of earlier totals that are remembered. A subtotal covers the rows since one of them.
 _LEVELS = 100
 # A smaller figure often equals a sum by chance.
@@ -20,7 +22,7 @@ _TELLING = 10
 _LABEL = re.compile(r"\*+|((grand |sub-?)?totals?|sum|(gesamt|zwischen|end)?summe|gesamt(ergebnis)?):?", re.IGNORECASE)
 _WORD = r"(?:(?:grand |sub-?)?total[es]?|sum|gesamt\w{0,9}|(?:zwischen|end|teil)?(?:summe|ergebnis))"
 _IN_LABEL = re.compile(rf"^(?:\*+|{_WORD}\b:?)|\b{_WORD}:?$", re.IGNORECASE)
-_STEMS = ("total", "sum", "gesamt", "ergebnis", "*")
+_STEMS = (b"total", b"sum", b"gesamt", b"ergebnis", b"*")
 _DASHES = "-\u2013\u2014"
 _DAY = re.compile(r"\d+([-./])\d\d?\1\d+")
 _NO_DIGIT = {mark: re.compile(rf"[^0-9{mark}]") for mark in ".,"}
@@ -50,7 +52,8 @@ class _LabelledRow(NamedTuple):
 
 def may_have_total_label(text: str) -> bool:
     """A quick test of any number of rows."""
-    return any(map(text.lower().__contains__, _STEMS))
+    # Bytes are lowered several times faster than a text that is not all ASCII.
+    return any(map(text.encode(errors="replace").lower().__contains__, _STEMS))
 
 
 def is_total_label(cell: str) -> bool:
@@ -69,6 +72,8 @@ class Totals:
         self._expected = expected
         self._unnamed = unnamed
         self._sums: Sums = {}
+        self._unsummed: list[list[str]] = []
+        self._unsummed_bytes = 0
         self._rows = 0
         self._earlier: deque[tuple[int, Sums]] = deque(maxlen=_LEVELS)  # rows and sums at the last totals
         self._previous: list[str] = []
@@ -84,18 +89,23 @@ class Totals:
                 self._sparse.add(at)
             elif not cell.strip(_DASHES):
                 self._dashed.add(at)
-            for mark, value in _numbers_by_decimal_mark(cell).items():
-                self._sums[at, mark] = self._sums.get((at, mark), 0) + value
+        self._unsummed.append(cells)
+        self._unsummed_bytes += sum(map(len, cells)) + 50 * len(cells)
         if not self._expected and self._rows >= SUMMED_ROWS:
-            self.summing, self._sums, self._previous = False, {}, []
+            self.summing, self._sums, self._unsummed, self._previous = False, {}, [], []
+        elif self._unsummed_bytes > _UNSUMMED_MAX:
+            self._add_up_rows()
 
     def on_total_skipped(self) -> None:
-        """Notes that a total was left out, so that the next subtotal may begin here."""
+        """Notes that the row of ``classify_row`` was left out, so that the next subtotal may begin here."""
         self.complete &= self._rows > 0
         self._earlier.appendleft((self._rows, dict(self._sums)))
 
     def classify_row(self, cells: list[str]) -> tuple[Verdict, str] | None:
         """The verdict and the label. None if nothing points to a total."""
+        if not any(map(is_total_label, cells)):
+            return None
+        self._add_up_rows()
         # Dashes stand for empty cells in a total, but data has them too. So the rows above and their sums decide.
         blanked = [cell if cell.strip(_DASHES) else "" for cell in cells]
         if blanked != cells and (row := self._parse_labelled_row(blanked)) and self._has_sums(row, cells):
@@ -104,6 +114,13 @@ class Totals:
                 return found
         row = self._parse_labelled_row(cells)
         return None if row is None else self._classify_labelled_row(row)
+
+    def _add_up_rows(self) -> None:
+        for cells in self._unsummed:
+            for at, cell in enumerate(cells):
+                for mark, value in _numbers_by_decimal_mark(cell).items():
+                    self._sums[at, mark] = self._sums.get((at, mark), 0) + value
+        self._unsummed, self._unsummed_bytes = [], 0
 
     def _has_sums(self, row: _LabelledRow, cells: list[str]) -> bool:
         """Whether figures of the row equal the sums above, hardly by chance. ``cells`` still have their dashes."""
