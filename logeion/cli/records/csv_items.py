@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from itertools import islice, repeat
+from operator import length_hint
+from typing import Any, NamedTuple
 
 import msgspec
 
 from logeion.cli.records.items import BadLineError, Form
 from logeion.cli.records.record_json import Item
 from logeion.csv import CsvError, Options, Reader, Row
+from logeion.csv.reader import format_row_location
 from logeion.schemas.errors import PayloadError
 
 BY_SCHEMA = (
     "compare the columns with `logeion schema show SUBJECT`; --skip-column NAME leaves one out, "
     "and --header-row N --columns A,B,… renames them"
 )
+# How many rows are encoded together. The producer gets no turn meanwhile.
+ROWS_TOGETHER = 200
 # Makes a key or a value. Raises ValueError.
 Convert = Callable[[Any], bytes | None]
 # A number keeps all its digits.
@@ -29,54 +35,113 @@ def cell_to_key_bytes(value: Any) -> bytes:
     return as_json(value) if isinstance(value, msgspec.Raw) else as_json(value).strip(b'"')
 
 
-class CsvItems:
-    """The records of several files, each with its own header. Messages name a file by ``names`` ("": stdin)."""
+class EncodedRows(NamedTuple):
+    """Some rows of a file, with ``Row.number`` and ``Row.line`` of each. Without a key column there are no ``keys``."""
 
-    def __init__(self, names: Sequence[str], form: Form, options: Options, value: Convert, key: Convert) -> None:
+    values: Sequence[bytes | None] = ()
+    keys: Sequence[bytes | None] = ()
+    numbers: Sequence[int] = ()
+    lines: Sequence[int] = ()
+
+
+class RowItems(ABC):
+    """The records of the encoded rows of several files. Messages name a file by ``names`` ("": stdin)."""
+
+    def __init__(self, names: Sequence[str], form: Form) -> None:
         self.notes: list[str] = []
-        self.settings: list[dict[str, Any]] = []  # how each file was read
-        self._names = list(names)
+        self._names = names
         self._form = form
-        self._options = options
-        self._value, self._key = value, key
-        self._reader = Reader(options)
-        self._row = Row({}, None, 0, 0)
+        self._file = 0
+        self._encoded = EncodedRows([None], (), [0], [0])  # the place before the first row
+        self._unreturned: Iterator[bytes | None] = iter(())
 
     @property
     def input_location(self) -> str:
         """The place, for messages, of the row that was returned last."""
-        return self._prefix_file_name(self._row.where)
-
-    def last_row_unencoded(self) -> tuple[bytes | None, bytes]:
-        """The key and value of the row that was returned last, before a schema has encoded them."""
-        return self._form.key if self._row.key is None else cell_to_key_bytes(self._row.key), as_json(self._row.cells)
+        at = self._last_returned
+        return self._prefix_file_name(format_row_location(self._encoded.numbers[at], self._encoded.lines[at]))
 
     def parse_chunk(self, data: bytes) -> Iterator[Item]:
         """The records in the next part of a file. An empty part ends the file. Raises BadLineError."""
-        key, partition, headers = self._form.key, self._form.partition, list(self._form.headers) or ()
-        key_of, value_of, new = self._key, self._value, tuple.__new__  # Item(…) takes twice as long
-        ended = True
-        try:
-            for row in self._reader.feed(data):
-                self._row = row
-                if row.key is not None:
-                    key = key_of(row.key)
-                yield new(Item, (value_of(row.cells), key, headers, partition, None))
-            ended = not data
-        except CsvError as error:
-            raise BadLineError(self._prefix_file_name(error.problem), error.hint) from None
-        except PayloadError as error:
-            raise BadLineError(f"{self.input_location}: {error}", BY_SCHEMA) from None
-        except ValueError as error:
-            raise BadLineError(f"{self.input_location}: {error}", "correct the row") from None
-        finally:
-            self.notes += map(self._prefix_file_name, self._reader.notes)
-            self._reader.notes.clear()
-            if ended:
-                self.settings.append({"file": self._names[0], **self._reader.settings()})
-        if not data:
-            del self._names[0]
-            self._reader = Reader(self._options)
+        form = self._form
+        common = repeat(list(form.headers) or ()), repeat(form.partition), repeat(None)
+        for encoded in self.encode_chunk(data):
+            self._encoded, self._unreturned = encoded, iter(encoded.values)
+            fields = zip(self._unreturned, encoded.keys or repeat(form.key), *common, strict=False)
+            yield from map(tuple.__new__, repeat(Item), fields)  # Item(…) takes twice as long
+
+    @abstractmethod
+    def encode_chunk(self, data: bytes) -> Iterator[EncodedRows]:
+        """The rows of ``parse_chunk``, many at a time. It raises BadLineError after the rows before the bad one."""
+
+    @property
+    def _last_returned(self) -> int:
+        return len(self._encoded.values) - length_hint(self._unreturned) - 1
 
     def _prefix_file_name(self, text: str) -> str:
-        return f"{self._names[0]}: {text}" if self._names[0] else text
+        return f"{name}: {text}" if (name := self._names[self._file]) else text
+
+
+class CsvItems(RowItems):
+    """Reads and encodes the rows of files, each with its own header."""
+
+    def __init__(self, names: Sequence[str], form: Form, options: Options, value: Convert, key: Convert) -> None:
+        super().__init__(names, form)
+        self.settings: list[dict[str, Any]] = []  # how each file was read
+        self._options = options
+        self._value, self._key = value, key
+        self._reader = Reader(options)
+        self._rows: list[Row] = []  # those that were encoded last
+
+    def last_row_unencoded(self) -> tuple[bytes | None, bytes]:
+        """The key and value of the row that was returned last, before a schema has encoded them."""
+        row = self._rows[self._last_returned]
+        return self._form.key if row.key is None else cell_to_key_bytes(row.key), as_json(row.cells)
+
+    def encode_chunk(self, data: bytes) -> Iterator[EncodedRows]:
+        rows, ended = self._reader.feed(data), True
+        try:
+            for first in rows:
+                self._take_notes()
+                self._rows = [first]
+                try:
+                    self._rows += islice(rows, ROWS_TOGETHER - 1)
+                except CsvError:
+                    yield from self._encode_rows()
+                    raise
+                yield from self._encode_rows()
+            self._take_notes()
+            ended = not data
+        except CsvError as error:
+            self._take_notes()
+            raise BadLineError(self._prefix_file_name(error.problem), error.hint) from None
+        finally:
+            if ended:
+                self.settings.append({"file": self._names[self._file], **self._reader.settings()})
+        if not data:
+            self._file += 1
+            self._reader = Reader(self._options)
+
+    def _encode_rows(self) -> Iterator[EncodedRows]:
+        """Yields the rows before a bad one, if there are any, and then raises BadLineError."""
+        cells, key_cells, numbers, lines = zip(*self._rows, strict=True)
+        keys, cause = ([], None) if self._options.key_column is None else _convert_until_error(self._key, key_cells)
+        values, earlier = _convert_until_error(self._value, cells if cause is None else cells[: len(keys)])
+        if values:
+            yield EncodedRows(values, keys, numbers, lines)
+        if (cause := earlier or cause) is not None:
+            where = self._prefix_file_name(self._rows[len(values)].where)
+            raise BadLineError(f"{where}: {cause}", BY_SCHEMA if isinstance(cause, PayloadError) else "correct the row")
+
+    def _take_notes(self) -> None:
+        self.notes += map(self._prefix_file_name, self._reader.notes)
+        self._reader.notes.clear()
+
+
+def _convert_until_error(convert: Convert, cells: Sequence[Any]) -> tuple[list[bytes | None], ValueError | None]:
+    converted: list[bytes | None] = []
+    try:
+        converted += map(convert, cells)
+    except ValueError as cause:
+        return converted, cause
+    return converted, None

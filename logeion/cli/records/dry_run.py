@@ -26,7 +26,7 @@ def print_preview(topic: str, files: Sequence[IO[bytes]], items: ItemSource, as_
             first.append([None if part is None else part.decode(errors="backslashreplace") for part in parts])
 
     try:
-        records = prescan_input(files, items, collect_sample).records
+        records = prescan_input(files, items, collect_sample)
     finally:
         if not as_json:
             for of_file in settings:

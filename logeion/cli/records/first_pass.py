@@ -6,7 +6,7 @@ import hashlib
 import os
 import tempfile
 from collections.abc import Callable, Sequence
-from typing import IO, NamedTuple
+from typing import IO, TYPE_CHECKING, NamedTuple
 
 import click
 
@@ -18,6 +18,10 @@ from logeion.cli.records.items import BadLineError, ItemSource
 from logeion.cli.records.record_json import Item
 from logeion.client.producer.record_bytes import BATCH_OVERHEAD, Encoded, record_size_upper_bound
 from logeion.wire.compression import CODECS
+
+if TYPE_CHECKING:
+    from logeion.cli.records.csv_items import RowItems
+    from logeion.cli.records.spool import Spool
 
 # Each list without one file costs another hash of the input. So only a small input gets these.
 GAPS_FILES, GAPS_BYTES = 32, 64 * 1024 * 1024
@@ -54,10 +58,9 @@ class Fingerprint:
 
 
 class Checked(NamedTuple):
-    """The files, ready to be read again. ``largest`` is the most bytes of key and value in a record."""
+    """The files, ready to be read again. No row has more bytes of key and value than ``largest``."""
 
     files: list[IO[bytes]]
-    fingerprint: Fingerprint
     records: int
     largest: int
 
@@ -82,15 +85,59 @@ def may_exceed_batch_limit(size: int, limit: int) -> bool:
     return size * 1.2 + 2 * BATCH_OVERHEAD > limit
 
 
-def prescan_input(
-    files: Sequence[IO[bytes]],
-    items: ItemSource | None,
-    on_item: Callable[[Item], None] | None = None,
-    *,
-    joins: bool = False,
+def check_input(
+    files: Sequence[IO[bytes]], rows: tuple[RowItems, Spool] | None, fingerprint: Fingerprint | None
 ) -> Checked:
-    """Reads the files, and with ``items`` their records. A pipe is copied into a temporary file. Raises CliError."""
-    again, fingerprint, records, largest = [], Fingerprint(joins=joins), 0, 0
+    """Reads the files into the ``fingerprint``, and their ``rows`` into the spool. Raises CliError."""
+    records = largest = read = noted = 0
+
+    def check_chunk(data: bytes) -> str:
+        nonlocal records, largest, read, noted
+        if fingerprint is not None:
+            fingerprint.hash_chunk(data)
+        if rows is None:
+            return "reading"
+        items, spool = rows
+        read += len(data)
+        for encoded in items.encode_chunk(data):
+            records += len(encoded.values)
+            largest = max(largest, _longest(encoded.values) + _longest(encoded.keys))
+            spool.add_frame(read, encoded, items.notes[noted:])
+            noted = len(items.notes)
+        if not data:
+            spool.end_input_file(read, items.notes[noted:])
+            read, noted = 0, len(items.notes)
+        return f"{records:,} rows checked"
+
+    again = _read_files(files, check_chunk, rows[0].notes if rows else ())
+    return Checked(again, records, largest)
+
+
+def prescan_input(files: Sequence[IO[bytes]], items: ItemSource, on_item: Callable[[Item], None]) -> int:
+    """Calls ``on_item`` with each record of the files, and returns their number. Raises CliError."""
+    records = 0
+
+    def scan_chunk(data: bytes) -> str:
+        nonlocal records
+        for item in items.parse_chunk(data):
+            records += 1
+            on_item(item)
+        return f"{records:,} rows checked"
+
+    _read_files(files, scan_chunk, items.notes)
+    return records
+
+
+def _longest(parts: Sequence[bytes | None]) -> int:
+    return max(map(len, filter(None, parts)), default=0)
+
+
+def _read_files(files: Sequence[IO[bytes]], on_chunk: Callable[[bytes], str], notes: Sequence[str]) -> list[IO[bytes]]:
+    """The files, ready to be read again: a pipe is copied into a temporary file. Raises CliError.
+
+    ``on_chunk`` gets b"" at the end of each file, and returns the text for the progress bar.
+    """
+    again, done = [], 0
     try:
         with ProgressBar(total_bytes(files)) as progress:
             for file in files:
@@ -101,21 +148,15 @@ def prescan_input(
                 data = b"-"
                 while data:
                     data = read_available(file)
-                    fingerprint.hash_chunk(data)
+                    done += len(data)
                     if copy:
                         copy.write(data)
                         copy.flush()
-                    for item in () if items is None else items.parse_chunk(data):
-                        records += 1
-                        if (size := len(item.value or b"") + len(item.key or b"")) > largest:
-                            largest = size
-                        if on_item is not None:
-                            on_item(item)
-                    progress.update(fingerprint.size, "reading" if items is None else f"{records:,} rows checked")
+                    progress.update(done, on_chunk(data))
                 again.append(copy or file)
                 os.lseek(again[-1].fileno(), start, os.SEEK_SET)
     except BadLineError as error:
-        for text in items.notes if items else ():
+        for text in notes:
             print_err(f"note: {text}")
         raise CliError(f"{error}; nothing is published", error.hint) from error
     except OSError as error:
@@ -123,4 +164,4 @@ def prescan_input(
             f"cannot read the input, or copy it to {tempfile.gettempdir()}: {error.strerror}; nothing is published",
             "check the input and the free space; TMPDIR names another directory",
         ) from error
-    return Checked(again, fingerprint, records, largest)
+    return again

@@ -27,14 +27,12 @@ from logeion.cli.kit.units import Duration
 from logeion.cli.records.csv_options import build_reader_options, csv_options
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from logeion.cli.records.encoding import Subject
-    from logeion.cli.records.items import Form, ItemSource
     from logeion.cli.records.outcome import Outcome
     from logeion.client.net.cluster import Cluster
     from logeion.client.registry.api import Registry
-    from logeion.csv import Options
 
 # The exit code that shells use for a command ended by SIGTERM.
 TERMINATED = 143
@@ -185,6 +183,7 @@ def produce(
     from asyncio import CancelledError
 
     from logeion.cli.records.feed import total_bytes
+    from logeion.cli.records.inputs import Inputs
     from logeion.cli.records.items import BadLineError, Form
     from logeion.cli.records.publishing import Publishing
 
@@ -228,23 +227,25 @@ def produce(
         sources, encoding = [erasure.as_input(scanned=partition is None)], None
     names = [file.name if files else "" for file in sources]
     of_lines = Form(form == "json", key_separator, key, partition, headers=headers, topic=topic)
-    items = _make_parser_factory(of_lines._replace(empty_is_null=empty_as_null, encoding=encoding), options, *subjects)
+    inputs = Inputs(names, of_lines._replace(empty_is_null=empty_as_null, encoding=encoding), options, *subjects)
     if dry_run:
         from logeion.cli.records.dry_run import print_preview
 
-        print_preview(topic, sources, items(names), output == "json")
+        print_preview(topic, sources, inputs.make_reader(), output == "json")
         return
     rows, once, largest = None, None, 0
     if transaction or (options is not None and total_bytes(sources) is not None):
-        from logeion.cli.records.first_pass import prescan_input
-        from logeion.cli.records.once import Once
+        from logeion.cli.records.first_pass import Fingerprint, check_input
 
-        reader = None if options is None else items(names)
-        sources, fingerprint, rows, largest = prescan_input(sources, reader, joins=transaction)
-        once = Once(topic, fingerprint, round(transaction_timeout or 0) or None) if transaction else None
+        fingerprint = Fingerprint(joins=True) if transaction else None
+        sources, rows, largest = check_input(sources, inputs.begin_spool(), fingerprint)
+        if fingerprint is not None:
+            from logeion.cli.records.once import Once
+
+            once = Once(topic, fingerprint, round(transaction_timeout or 0) or None)
     # The place of each record is only printed for input that is typed or piped, not for files.
     each = stdout_is_terminal() and total_bytes(sources) is None and output != "json" and "-" not in tombstones
-    publishing = Publishing(topic, sources, names, items, each)
+    publishing = Publishing(topic, sources, names, inputs.make_reader, each)
     publishing.names_partitions = form == "json" and partition is None
     outcome = publishing.outcome
     partitions = 0
@@ -276,9 +277,9 @@ def produce(
 
             limit = await fetch_max_message_bytes(cluster, topic)
             if limit is not None and may_exceed_batch_limit(
-                largest + record_size_upper_bound(None, None, headers), limit
+                largest + record_size_upper_bound(inputs.form.key, None, headers), limit
             ):
-                check_record_sizes(sources, items(names), limit, compression)
+                check_record_sizes(sources, inputs.make_reader(), limit, compression)
         async with Producer(cluster, **settings) as producer:
             await producer.prepare(topic)
             await publishing.run(cluster, producer)
@@ -329,27 +330,6 @@ async def _load_value_and_key_subjects(
         None if subject is None else await load_subject_encoder(registry, subject, version, message),
         None if key_subject is None else await load_subject_encoder(registry, key_subject),
     )
-
-
-def _make_parser_factory(
-    form: Form, options: Options | None, values: Subject | None, keys: Subject | None
-) -> Callable[[Sequence[str]], ItemSource]:
-    """A function that makes a reader for one pass over the files of these names."""
-    from logeion.cli.records.items import Items
-
-    form = form._replace(encode_value=values.encode if values else None, encode_key=keys.encode if keys else None)
-    if keys is not None and form.key is not None:
-        try:
-            form = form._replace(key=keys.encode(form.key))
-        except ValueError as cause:
-            raise click.UsageError(f"--key: {cause}") from None
-    if options is None:
-        return partial(Items, form=form)
-    from logeion.cli.records.csv_items import CsvItems
-    from logeion.cli.records.csv_subjects import apply_subject_schemas
-
-    typed, value, key = apply_subject_schemas(options, values, keys)
-    return lambda names: CsvItems(names, form, typed, value, key)
 
 
 def _raise_if_records_failed(outcome: Outcome) -> None:

@@ -41,7 +41,7 @@ GROWN_MAX = 1000
 class Publishing:
     """Publishes the records of some files. ``outcome`` has the counts, even if ``run`` was interrupted.
 
-    ``items`` makes the reader for files of the given ``names``. ``each`` prints the place of each record.
+    ``items`` makes a reader for the files at some positions. ``each`` prints the place of each record.
     """
 
     _cluster: Cluster  # from ``run`` on
@@ -51,12 +51,13 @@ class Publishing:
         topic: str,
         sources: Sequence[IO[bytes]],
         names: Sequence[str],
-        items: Callable[[Sequence[str]], ItemSource],
+        items: Callable[[Sequence[int]], ItemSource],
         each: bool,
     ) -> None:
         self.outcome: Outcome = Outcome()
         self.names: Sequence[str] = names
-        self.items: ItemSource = items(names)
+        self._positions: Sequence[int] = range(len(sources))
+        self.items: ItemSource = items(self._positions)
         self._items_of = items
         self.on_read: Callable[[bytes], object] | None = None  # gets each piece of the input
         self.due_records: DueRecords | None = None
@@ -75,7 +76,7 @@ class Publishing:
     def keep_only_files(self, positions: Sequence[int]) -> None:
         """Leaves out all other files. Call it before ``run``."""
         self._sources, self.names = [self._sources[at] for at in positions], [self.names[at] for at in positions]
-        self.items, self._total = self._items_of(self.names), total_bytes(self._sources)
+        self._positions, self.items, self._total = positions, self._items_of(positions), total_bytes(self._sources)
 
     async def run(self, cluster: Cluster, producer: Producer) -> None:
         """Publishes until all input is read and answered.
@@ -212,7 +213,7 @@ class Publishing:
         partitions = len((await self._cluster.topic(self._topic)).partitions)
         if not await may_need_more_partitions(chunks(), partitions):
             return
-        needed = await count_needed_partitions(chunks(), self._items_of(self.names))
+        needed = await count_needed_partitions(chunks(), self._items_of(self._positions))
         if needed > partitions and not await self._grow_new_topic(producer, needed):
             raise CliError(
                 f"the input names partition {needed - 1}, but topic {self._topic!r} has "
