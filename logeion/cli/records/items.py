@@ -78,6 +78,7 @@ class Items:
         self.notes: list[str] = []
         self._names = names
         self._form = form
+        self._headers = list(form.headers) or ()
         self._file = 0
         self._guesses: list[str] = []  # the transcoder's notes
         self._transcoder = self._make_transcoder()
@@ -110,8 +111,9 @@ class Items:
         """
         self._buffer_lines(data)
         left, form, is_damaged = self._left, self._form, self._transcoder.is_damaged
-        key, headers, partition = form.key, list(form.headers) or (), form.partition
-        read = None if form.is_plain_lines else self._parse_json_line if form.json else self._parse_text_line
+        key, headers, partition = form.key, self._headers, form.partition
+        read_text = self._parse_value_line if form.separator is None else self._parse_key_value_line
+        read = None if form.is_plain_lines else self._parse_json_line if form.json else read_text
         while left:
             self._number += 1
             line = left.pop()
@@ -120,7 +122,7 @@ class Items:
             if read is None:
                 yield tuple.__new__(Item, (line, key, headers, partition, None))  # without a call in Python
             elif line and (item := read(line)) is not None:
-                yield item._replace(headers=[*item.headers, *headers]) if headers else item
+                yield item
         if not data:
             self._finish_file()
 
@@ -181,15 +183,13 @@ class Items:
         self._transcoder = self._make_transcoder()
         self._file += 1
 
-    def _parse_text_line(self, line: bytes) -> Item | None:
+    def _parse_value_line(self, line: bytes) -> Item | None:
         form = self._form
-        if form.separator is None:
-            item = Item(line, form.key, (), form.partition) if line.strip() else None
-        elif (item := self._parse_key_value_line(line)) is not None and form.encode_key is not None:
-            item = item._replace(key=self._encode_with_schema(form.encode_key, item.key or b"", "the key of "))
-        if item is not None and item.value is not None and form.encode_value is not None:
-            item = item._replace(value=self._encode_with_schema(form.encode_value, item.value, ""))
-        return item
+        assert form.encode_value is not None
+        if line.isspace():
+            return None
+        value = self._encode_with_schema(form.encode_value, line, "")
+        return tuple.__new__(Item, (value, form.key, self._headers, form.partition, None))
 
     def _encode_with_schema(self, encode: Encode, text: bytes, part: str) -> bytes | None:
         try:
@@ -199,36 +199,40 @@ class Items:
             raise BadLineError(f"{part}{self.input_location}: {cause}", hint) from None
 
     def _parse_key_value_line(self, line: bytes) -> Item | None:
-        assert self._form.separator is not None
-        key, found, value = line.partition(self._form.separator)
+        form = self._form
+        assert form.separator is not None
+        key_text, found, text = line.partition(form.separator)
         if not found:
-            if not line.strip():
+            if line.isspace():
                 return None
-            separator = self._form.separator.decode(errors="backslashreplace")
+            separator = form.separator.decode(errors="backslashreplace")
             raise BadLineError(f"{self.input_location} has no {separator!r}", "correct the line, or leave out -K")
-        if not value:
-            if self._form.empty_is_null:
-                return Item(None, key, (), self._form.partition)
-            if not self._has_empty_value:
-                self._has_empty_value = True
-                self.notes.append(
-                    f"{self.input_location} has an empty value, which deletes no key; -Z sends a tombstone"
-                )
-        return tuple.__new__(Item, (value, key, (), self._form.partition, None))
+        if not text and not form.empty_is_null and not self._has_empty_value:
+            self._has_empty_value = True
+            self.notes.append(f"{self.input_location} has an empty value, which deletes no key; -Z sends a tombstone")
+        key: bytes | None = key_text
+        if form.encode_key is not None:
+            key = self._encode_with_schema(form.encode_key, key_text, "the key of ")
+        value = None if not text and form.empty_is_null else text
+        if value is not None and form.encode_value is not None:
+            value = self._encode_with_schema(form.encode_value, value, "")
+        return tuple.__new__(Item, (value, key, self._headers, form.partition, None))
 
     def _parse_json_line(self, line: bytes) -> Item | None:
-        if not line.strip():
+        form = self._form
+        if line.isspace():
             return None
         try:
-            item = parse_record_line(line, self._form.encode_key, self._form.encode_value, self._form.topic)
+            item = parse_record_line(line, form.encode_key, form.encode_value, form.topic)
         except ValueError as cause:
             hint = BY_SCHEMA if isinstance(cause, PayloadError) else _json_error_hint(line.strip(), str(cause))
             raise BadLineError(f"{self.input_location}: {cause}", hint) from None
-        if self._form.partition is not None:
-            item = item._replace(partition=self._form.partition)
-        if item.key is None and self._form.key is not None:
-            item = item._replace(key=self._form.key)
-        return item
+        value, key, headers, partition, stamp = item
+        if form.partition is not None:
+            partition = form.partition
+        if self._headers:
+            headers = [*headers, *self._headers]
+        return tuple.__new__(Item, (value, form.key if key is None else key, headers, partition, stamp))
 
 
 def _text_format_hint(line: bytes, cause: str) -> str:

@@ -26,6 +26,7 @@ class Item(NamedTuple):
 
 
 _NULL = msgspec.Raw(b"null")
+_NO_HEADERS = (_NULL, msgspec.Raw(b"[]"))
 _KCATS = b',"payload":'
 
 
@@ -105,7 +106,7 @@ def _line_to_item(line: Line, encode_key: Encode | None, encode_value: Encode | 
     headers: Headers | tuple[()] = ()
     if line.headers_base64 is not None:
         headers = [(name.decode("utf-8", "surrogateescape"), content) for name, content in line.headers_base64]
-    elif line.headers is not _NULL:
+    elif line.headers not in _NO_HEADERS:
         headers = [(name, None if part is None else part.encode()) for name, part in _parse_headers(line.headers)] or ()
     # A part that has only its exact bytes stays as it is.
     encode_key = encode_key if line.key_base64 is None or line.key_schema_id is not None else None
@@ -116,13 +117,14 @@ def _line_to_item(line: Line, encode_key: Encode | None, encode_value: Encode | 
         headers = [header for header in headers if anew.get(header[0]) is None]
     if line.timestamp is not None and abs(line.timestamp) > TIMESTAMP_MAX:
         raise ValueError(f"the timestamp {line.timestamp} is out of range: write milliseconds since 1970")
-    return Item(
+    fields = (
         _encode_key_or_value("value", line.value, line.value_base64, line.value_schema_id, encode_value),
         _encode_key_or_value("key", line.key, line.key_base64, line.key_schema_id, encode_key),
         headers,
         _choose_partition(line, headers, topic) if headers and line.partition is not None else line.partition,
         line.timestamp,
     )
+    return tuple.__new__(Item, fields)  # without a call in Python
 
 
 def _choose_partition(line: Line, headers: Headers, topic: str) -> int | None:
