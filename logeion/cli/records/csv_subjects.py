@@ -76,13 +76,14 @@ def _make_value_encoder(subject: Subject) -> Convert:
         }
 
     def encode_row(cells: dict[str, Any]) -> bytes | None:
-        cells = {name: None if cell == "" and name in nullable else cell for name, cell in cells.items()}
+        if nullable and "" in cells.values():
+            cells = {name: None if cell == "" and name in nullable else cell for name, cell in cells.items()}
         try:
-            return subject.encode(as_json(cells))
+            return subject.encode_cells(cells)
         except PayloadError:
             if subject.schema.format != "JSON" or None not in cells.values():
                 raise
-        return subject.encode(as_json({name: cell for name, cell in cells.items() if cell is not None}))
+        return subject.encode_cells({name: cell for name, cell in cells.items() if cell is not None})
 
     return encode_row
 
@@ -90,7 +91,7 @@ def _make_value_encoder(subject: Subject) -> Convert:
 def _make_key_encoder(subject: Subject, field: str | None, column: str) -> Convert:
     def encode_key(cell: Any) -> bytes | None:
         try:
-            return subject.encode(as_json(cell if field is None else {field: cell}))
+            return subject.encode_cells(cell if field is None else {field: cell})
         except ValueError as cause:
             raise ValueError(f"column {column!r} does not fit --key-subject: {cause}") from None
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import click
@@ -11,18 +12,20 @@ from logeion.cli.records.record_json import Encode
 from logeion.client.codecs import parse_registry_schema
 from logeion.client.registry.api import Registry
 from logeion.schemas import Schema
-from logeion.schemas.json_input import make_json_to_wire_encoder
+from logeion.schemas.json_input import make_cells_to_wire_encoder, make_json_to_wire_encoder
 
 
 class Subject(NamedTuple):
     """One version of a subject. ``indexes`` lead to a Protobuf message.
 
     ``encode`` turns JSON into a key or value in Confluent's wire format. It raises ValueError; null gives None.
+    ``encode_cells`` does the same for a cell of CSV, or for a dict of cells.
     """
 
     schema: Schema
     indexes: tuple[int, ...]
     encode: Encode
+    encode_cells: Callable[[Any], bytes | None]
 
 
 async def load_subject_encoder(
@@ -34,4 +37,5 @@ async def load_subject_encoder(
     if message is not None and stored.format != "PROTOBUF":
         raise click.UsageError(f"--message is for Protobuf, but {subject} is {stored.format}")
     indexes = (0,) if message is None else schema.message_indexes_of(message)
-    return Subject(schema, tuple(indexes), make_json_to_wire_encoder(schema, stored.id, indexes))
+    encode = make_json_to_wire_encoder(schema, stored.id, indexes)
+    return Subject(schema, tuple(indexes), encode, make_cells_to_wire_encoder(schema, stored.id, indexes))
