@@ -32,7 +32,11 @@ def write_files(rows: int) -> list[tuple[str, dict]]:
             for number in range(rows):
                 n = chance.choice([None, chance.randrange(-(10**9), 10**9)])
                 text = "two\nlines" if number == 5 else chance.choice([None, "", "é" * 50, "a,b", 'a"b', "日本"])
-                cells = [f"{name}{number}", chance.choice(["", "NA"]) if n is None else n, "NA" if text is None else text]
+                cells = [
+                    f"{name}{number}",
+                    chance.choice(["", "NA"]) if n is None else n,
+                    "NA" if text is None else text,
+                ]
                 csv.writer(file).writerow(cells)
                 records.append((cells[0], {"id": cells[0], "n": n, "text": text}))
     return records
