@@ -6,7 +6,7 @@ import csv
 import shlex
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import accumulate, pairwise, repeat
+from itertools import accumulate, pairwise, repeat, takewhile
 from typing import Any, NamedTuple
 
 from .cells import AmbiguousError, CellError, Cells
@@ -144,7 +144,7 @@ class Reader:
         options, numbers = self._options, range(self._number + 1, self._number + 1 + len(lines))
         if len(lines) < BLOCK_MIN or layout.boxed or self._number < layout.header or self._waiting or not self._names:
             return None
-        if (self._totals and self._totals.summing) or any(map(numbers.__contains__, options.skip_rows)):
+        if any(map(numbers.__contains__, options.skip_rows)):
             return None
         text = "".join(lines)
         columns = split_columns_fast(lines, text, layout.separator, layout.quotes)
@@ -163,6 +163,9 @@ class Reader:
             return None
         if self._key is not None and (None in values[self._key] or "" in values[self._key]):
             return None
+        if (totals := self._totals) is not None:
+            for row in takewhile(lambda _: totals.summing, zip(*columns, strict=True)):
+                totals.add_data_row(row)
         cells = map(dict, map(zip, repeat(tuple(values)), zip(*values.values(), strict=True)))
         keys = repeat(None) if self._key is None else values[self._key]
         places = range(self._line, self._line + len(lines))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -72,15 +72,15 @@ class Totals:
         self._expected = expected
         self._unnamed = unnamed
         self._sums: Sums = {}
-        self._unsummed: list[list[str]] = []
+        self._unsummed: list[Sequence[str]] = []
         self._unsummed_bytes = 0
         self._rows = 0
         self._earlier: deque[tuple[int, Sums]] = deque(maxlen=_LEVELS)  # rows and sums at the last totals
-        self._previous: list[str] = []
+        self._previous: Sequence[str] = []
         self._sparse = set(unnamed)  # the columns where data has empty cells
         self._dashed: set[int] = set()  # the columns where data has dashes
 
-    def add_data_row(self, cells: list[str]) -> None:
+    def add_data_row(self, cells: Sequence[str]) -> None:
         """Takes a row of data, while ``summing``."""
         self._rows += 1
         self._previous = cells

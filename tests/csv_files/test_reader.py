@@ -275,6 +275,16 @@ def test_blocks_of_rows_are_read_as_single_rows_are(kind, data):
     assert result(1) == result(99)
 
 
+@pytest.mark.parametrize("unsummed_max", [0, 10_000, 10**9])
+@pytest.mark.parametrize(("figure", "is_sum"), [(sum(range(700)), True), (sum(range(600)), False)])
+def test_a_total_is_compared_with_all_rows_above_whenever_they_are_added_up(figure, is_sum, unsummed_max, monkeypatch):
+    monkeypatch.setattr("logeion.csv.totals._UNSUMMED_MAX", unsummed_max)
+    notes = []
+    text = "name,n\n" + "".join(f"x,{n}\n" for n in range(700)) + f"Total,{figure}\n"
+    assert len(rows(text, notes, totals="skip")) == 700
+    assert len(notes) == 1 and ("not the sum" not in notes[0]) == is_sum
+
+
 def test_with_separator_and_header_a_row_waits_for_no_sample():
     reader = Reader(Options(separator=",", header_row=1))
     assert [[row.cells["a"] for row in reader.feed(line)] for line in (b"a,b\n", b"x,1\n", b"y,2\n")] == [
