@@ -1,7 +1,7 @@
-"""Converts decoded values to what Arrow takes for a column's type. Pure.
+"""Converts decoded values to what Arrow takes for a column of scalars. Pure.
 
-A value is an object of the topic's class, or the JSON that a registered schema gives. Arrow itself would cut 1.5 to 1,
-or fail a whole batch. So each value is checked here, and a value that does not fit fails only its own record.
+Arrow itself would cut 1.5 to 1, or fail a whole batch. So the values are checked here, and one that does not fit fails
+only its own record.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from base64 import b64decode
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from functools import partial
+from types import NoneType
 from typing import Any
 from uuid import UUID
 
@@ -19,10 +20,22 @@ import msgspec
 
 from logeion.schemas.errors import PayloadError, shorten_text
 
-from .kinds import TAG, Kind
+from .kinds import Kind
 
 Convert = Callable[[Any], Any]
-_UNSET = msgspec.UNSET
+# By the index of a value, why its column cannot hold it.
+Misfits = dict[int, ValueError | RecursionError]
+# By a column's type, the class whose values are cells already.
+_OWN_CLASSES = {
+    "text": str,
+    "tag": str,
+    "float": float,
+    "bool": bool,
+    "bytes": bytes,
+    "date": date,
+    "moment": datetime,
+}
+_RANGES = {"int": range(-(2**63), 2**63), "uint": range(2**64)}
 _REFUSED = (ValueError, TypeError, ArithmeticError, RecursionError)
 _LONGEST = timedelta(microseconds=2**63 - 1)
 
@@ -31,73 +44,50 @@ class MisfitError(PayloadError):
     """A value was decoded, but its column cannot hold it."""
 
 
-def build_cell_converter(kind: Kind) -> Convert:
-    """A function from a value to its cell. None stays None. The function raises MisfitError."""
-    convert = _non_null_converter(kind)
-    # Most values have the column's own type already.
-    own = {"text": str, "float": float, "bool": bool, "bytes": bytes}.get(kind.name)
-
-    def to_cell(value: Any) -> Any:
-        if type(value) is own:
-            return value
-        if value is None or value is _UNSET:
-            return None
+def to_cells(kind: Kind, values: list[Any]) -> tuple[Misfits, list[Any]]:
+    """The values that do not fit, and the cell of each value. None stays None."""
+    sure = {_OWN_CLASSES.get(kind.name), NoneType}
+    if (allowed := _RANGES.get(kind.name)) is not None and _are_within(allowed, values):
+        sure.add(int)
+    if sure.issuperset(map(type, values)):
+        return {}, values
+    convert = _scalar_converter(kind)
+    misfits: Misfits = {}
+    cells: list[Any] = []
+    for value in values:
         try:
-            return convert(value)
-        except PayloadError:
-            raise
+            cells.append(value if type(value) in sure else None if value is msgspec.UNSET else convert(value))
         except _REFUSED:
-            digits = f" with {kind.precision} digits and {kind.scale} places" if kind.precision else ""
-            raise MisfitError(f"{shorten_text(repr(value))} does not fit a column of {kind.name}{digits}") from None
-
-    return to_cell
-
-
-def _non_null_converter(kind: Kind) -> Convert:
-    match kind.name:
-        case "struct":
-            return _struct_converter(kind)
-        case "list":
-            return partial(_to_list, build_cell_converter(kind.parts[""]))
-        case "map":
-            return partial(_to_map_entries, build_cell_converter(kind.parts[""]))
-        case "decimal":
-            exact = decimal.Context(prec=kind.precision, traps=[decimal.Inexact, decimal.InvalidOperation])
-            return partial(_to_decimal, decimal.Decimal(1).scaleb(-kind.scale), exact)
-    return _SCALARS[kind.name]
+            misfits[len(cells)] = describe_misfit(kind, value)
+            cells.append(None)
+    return misfits, cells
 
 
-def _struct_converter(kind: Kind) -> Convert:
-    fields = [(name, build_cell_converter(part)) for name, part in kind.parts.items()]
-    tags = [name for name, part in kind.parts.items() if part == TAG]
-
-    def convert(value: Any) -> dict[str, Any]:
-        cells = {}
-        name = ""
-        try:
-            if type(value) is dict:
-                for name, cell in fields:
-                    cells[name] = cell(value.get(name))
-                return cells
-            if type(value) in (str, int, float, bool, list):
-                raise TypeError
-            for name, cell in fields:
-                cells[name] = cell(getattr(value, name, None))
-        except PayloadError as error:
-            raise error.prepend_path(name) from None
-        if tags and isinstance(value, msgspec.Struct) and (config := value.__struct_config__).tag_field:
-            cells[config.tag_field] = str(config.tag)
-        return cells
-
-    return convert
+def describe_misfit(kind: Kind, value: Any) -> ValueError | RecursionError:
+    """A MisfitError, or the reason why the value cannot even be printed."""
+    digits = f" with {kind.precision} digits and {kind.scale} places" if kind.precision else ""
+    try:
+        return MisfitError(f"{shorten_text(repr(value))} does not fit a column of {kind.name}{digits}")
+    except (ValueError, RecursionError) as error:
+        return error
 
 
-def _to_list(cell: Convert, value: Any) -> list[Any]:
-    return [cell(item) for item in _require_type((list, tuple, set, frozenset), value)]
+def to_map_key(key: Any) -> str:
+    """Arrow's maps have keys of text here."""
+    return str(_unwrap_enum(key))
 
 
-def _to_map_entries(cell: Convert, value: Any) -> list[tuple[str, Any]]:
-    return [(str(_unwrap_enum(key)), cell(item)) for key, item in _require_type(dict, value).items()]
+def _are_within(allowed: range, values: list[Any]) -> bool:
+    """Whether the integers among these values are."""
+    numbers = [value for value in values if type(value) is int]
+    return not numbers or (min(numbers) in allowed and max(numbers) in allowed)
+
+
+def _scalar_converter(kind: Kind) -> Convert:
+    if kind.name != "decimal":
+        return _SCALARS[kind.name]
+    exact = decimal.Context(prec=kind.precision, traps=[decimal.Inexact, decimal.InvalidOperation])
+    return partial(_to_decimal, decimal.Decimal(1).scaleb(-kind.scale), exact)
 
 
 def _unwrap_enum(value: Any) -> Any:
@@ -110,18 +100,12 @@ def _require_type(kind: Any, value: Any) -> Any:
     return value
 
 
-def _bounded_int_converter(least: int, end: int) -> Convert:
-    def convert(value: Any) -> Any:
-        if type(value) is not int:
-            plain = _unwrap_enum(value)
-            value = int(plain)  # as JSON, Protobuf's large integers are text
-            if isinstance(plain, bool) or (isinstance(plain, float) and value != plain):
-                raise ValueError
-        if not least <= value < end:
-            raise OverflowError
-        return value
-
-    return convert
+def _to_int(allowed: range, value: Any) -> int:
+    plain = _unwrap_enum(value)
+    number = int(plain)  # as JSON, Protobuf's large integers are text
+    if isinstance(plain, bool) or (isinstance(plain, float) and number != plain) or number not in allowed:
+        raise ValueError
+    return number
 
 
 def _to_float(value: Any) -> float:
@@ -173,8 +157,8 @@ _as_json = msgspec.json.Encoder(enc_hook=_to_jsonable).encode
 _SCALARS: dict[str, Convert] = {
     "null": partial(_require_type, ()),
     "bool": lambda value: _require_type(bool, _unwrap_enum(value)),
-    "int": _bounded_int_converter(-(2**63), 2**63),
-    "uint": _bounded_int_converter(0, 2**64),
+    "int": partial(_to_int, _RANGES["int"]),
+    "uint": partial(_to_int, _RANGES["uint"]),
     "float": _to_float,
     "text": _to_text,
     "tag": _to_text,

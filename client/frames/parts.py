@@ -1,4 +1,4 @@
-"""Decodes keys and values to cells: by the topic's type, or by the schemas in a registry."""
+"""Decodes keys and values: by the topic's type, or by the schemas in a registry."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ from ..registry.api import NO_SCHEMA, NO_SUBJECT, Registry, Stored, subject_path
 from ..registry.errands import put_with_eviction
 from ..registry.readers import Readers, SchemaNeededError
 from ..topics import ReadPart, Topic
-from .cells import Convert, build_cell_converter
 from .kinds import BYTES, Kind, Path, find_incompatible_column, merge_column_types
 from .of_schemas import column_type_of_protobuf, column_type_of_schema
 from .of_types import column_type_of_hint
@@ -67,34 +66,30 @@ def _decoder_from_topic_type(cluster: Cluster, run: Run, topic: Topic[Any, Any],
     if hint is bytes:
         return Part(BYTES, lambda data, headers: data)
     codec = topic.schemas.get(part)
-    if codec is not None and codec.source.format == "PROTOBUF":
-        kind, cell = _protobuf_kind_and_converter(hint)
-    else:
-        kind = column_type_of_hint(hint, Path())
-        cell = build_cell_converter(kind)
     if codec is None:
         decode = topic.decode_key if part == "key" else topic.decode_value
-        return Part(kind, lambda data, headers: cell(decode(data)))
+        return Part(column_type_of_hint(hint, Path()), lambda data, headers: decode(data))
     readers = Readers(cluster)
     by_schema = readers.key_or_value_decoder(part, codec)
 
-    def decode_cell(data: bytes, headers: Headers) -> Any:
+    def decode_fetching_schemas(data: bytes, headers: Headers) -> Any:
         while True:
             try:
-                return cell(by_schema(data, headers))
+                return by_schema(data, headers)
             except SchemaNeededError as needed:
                 run(readers.fetch_schema(needed))
 
-    return Part(kind, decode_cell)
+    if codec.source.format == "PROTOBUF":
+        return _protobuf_part(hint, decode_fetching_schemas)
+    return Part(column_type_of_hint(hint, Path()), decode_fetching_schemas)
 
 
-def _protobuf_kind_and_converter(hint: Any) -> tuple[Kind, Convert]:
+def _protobuf_part(hint: Any, read: ReadPart) -> Part:
     from logeion.schemas.protobuf.schema import message_to_json_value
 
     message = next(each for each in (hint, *get_args(hint)) if hasattr(each, "DESCRIPTOR"))
     kind = column_type_of_protobuf(message.DESCRIPTOR, Path())
-    cell = build_cell_converter(kind)
-    return kind, lambda value: cell(message_to_json_value(value))
+    return Part(kind, lambda data, headers: message_to_json_value(read(data, headers)))
 
 
 async def _fetch_schema_versions(
@@ -126,15 +121,14 @@ class _Registered:
         self._header = KEY_HEADER if part == "key" else VALUE_HEADER
         self._versions = {schema_id: parse_registry_schema(source) for schema_id, source in sources.items()}
         self._kind = merge_column_types(map(column_type_of_schema, self._versions.values()))
-        self._cell = build_cell_converter(self._kind)
         # Other schemas that records name, and the decoder of each schema's message. A text says why there is none.
         self._others: dict[int | str, Schema | str] = {}
         self._decoders: dict[tuple[int | str, tuple[int, ...], str | None], Callable[[bytes], Any] | str] = {}
 
     def to_part(self) -> Part:
-        return Part(self._kind, self._decode_to_cell)
+        return Part(self._kind, self._decode)
 
-    def _decode_to_cell(self, data: bytes, headers: Headers) -> Any:
+    def _decode(self, data: bytes, headers: Headers) -> Any:
         framed = parse_wire_format(data, dict(headers).get(self._header) if headers else None)
         schema_id = framed.schema_id
         schema = self._versions.get(schema_id) or self._others.get(schema_id)
@@ -150,7 +144,7 @@ class _Registered:
             )
         if isinstance(decode, str):
             raise ValueError(decode)
-        return self._cell(decode(payload))
+        return decode(payload)
 
     def _fetch_unlisted_schema(self, schema_id: int | str) -> Schema | str:
         """Only the registry's own word makes a schema unknown. A registry that is away fails the scan, not a record."""

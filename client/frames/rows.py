@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 
@@ -12,6 +12,7 @@ from logeion.wire.records import Record
 from ..positions import TopicPartition
 from ..topics import DecodeError
 from .cells import MisfitError
+from .columns import Column, build_column
 from .for_pandas import NestedIntegers, with_nullable_integers
 from .kinds import BOOL, BYTES, INT, TEXT, Kind, collection_column_type
 from .parts import Part
@@ -52,12 +53,38 @@ def _arrow_type(kind: Kind) -> Any:
     return _SCALARS[kind.name]
 
 
+def _to_array(column: Column, of_arrow: Any) -> Any:
+    if pa.types.is_struct(of_arrow):
+        fields = [_to_array(part, field.type) for part, field in zip(column.parts, of_arrow, strict=False)]
+        array = pa.StructArray.from_arrays(fields or [pa.nulls(column.size, pa.bool_())], fields=list(of_arrow))
+    elif pa.types.is_map(of_arrow):
+        keys, items = pa.array(column.cells, pa.string()), _to_array(column.parts[0], of_arrow.item_type)
+        array = pa.MapArray.from_arrays(pa.array(column.offsets, pa.int32()), keys, items)
+    elif pa.types.is_list(of_arrow):
+        items = _to_array(column.parts[0], of_arrow.value_type)
+        array = pa.ListArray.from_arrays(pa.array(column.offsets, pa.int32()), items)
+    else:
+        return pa.array(column.cells, of_arrow)
+    return array if column.places is None else array.take(pa.array(column.places, pa.int32()))
+
+
+class _Failure(NamedTuple):
+    """Why a record's "key" or "value" has no cell."""
+
+    part: str
+    cause: Exception
+
+    @property
+    def reason(self) -> str:
+        return f"the {self.part} cannot be decoded: {self.cause}"
+
+
 class Rows:
     """One row for each record. ``policy`` is "raise", "skip" or "keep", for a record that cannot be decoded."""
 
     def __init__(self, topic: str, key: Part, value: Part, policy: str, *, misfits_raise: bool) -> None:
         self._misfits_raise = misfits_raise
-        self._topic, self._key, self._value, self._policy = topic, key, value, policy
+        self._topic, self._parts, self._policy = topic, {"key": key, "value": value}, policy
         self._has_fields = value.kind.name == "struct" and bool(value.kind.parts)
         before = {"_partition": INT, "_offset": INT, "_timestamp": Kind("timestamp"), "_key": key.kind}
         after = {"_headers": _HEADERS, "_tombstone": BOOL}
@@ -70,60 +97,68 @@ class Rows:
         self.columns: Kind = Kind("struct", before | after | (_OF_BAD_RECORDS if policy == "keep" else {}))
         self.schema: Any = with_nullable_integers(pa.schema(_arrow_type(self.columns)))
         self._nested = NestedIntegers(self.schema)
-        self._value_type = _arrow_type(value.kind)
+        self._types = {"key": _arrow_type(key.kind), "value": _arrow_type(value.kind)}
 
     def build_record_batch(self, partition: int, records: Sequence[Record]) -> tuple[Any, int]:
         """The batch, and the number of records that cannot be decoded. Raises DecodeError, RegistryError."""
-        read_key, read_value = self._key.read, self._value.read
-        keys, values = [], []
-        errors: dict[int, str] = {}
-        for record in records:
-            key = value = None
-            part = "key"
-            try:
-                if record.key is not None:
-                    key = read_key(record.key, record.headers)
-                part = "value"
-                if record.value is not None:
-                    value = read_value(record.value, record.headers)
-            except (ValueError, RecursionError) as cause:
-                errors[record.offset] = reason = f"the {part} cannot be decoded: {cause}"
-                if self._policy == "raise" or (self._misfits_raise and isinstance(cause, MisfitError)):
-                    error = DecodeError(TopicPartition(self._topic, partition), record, reason)
-                    error.hint = 'scan with on_decode_error="skip" or "keep"'
-                    raise error from cause
-                if self._policy == "skip":
-                    continue
-            keys.append(key)
-            values.append(value)
-        if errors and self._policy == "skip":
-            records = [record for record in records if record.offset not in errors]
-        of_values = pa.array(values, self._value_type)
+        failures: dict[int, _Failure] = {}
+        keys = self._decode_part("key", [record.key for record in records], records, failures)
+        payloads = [record.value for record in records]
+        for row in failures:
+            payloads[row] = None
+        values = self._decode_part("value", payloads, records, failures)
+        for row, failure in sorted(failures.items()):
+            if self._policy == "raise" or (self._misfits_raise and isinstance(failure.cause, MisfitError)):
+                error = DecodeError(TopicPartition(self._topic, partition), records[row], failure.reason)
+                error.hint = 'scan with on_decode_error="skip" or "keep"'
+                raise error from failure.cause
+        reasons = {row: _to_valid_utf8(failure.reason) for row, failure in failures.items()}
+        failures.clear()  # their tracebacks lead back to it, and would keep all decoded values in memory
         columns = [
             [partition] * len(records),
             [record.offset for record in records],
             [None if record.timestamp == -1 else record.timestamp for record in records],
             keys,
-            *(of_values.flatten() if self._has_fields else [of_values]),
+            *(values.flatten() if self._has_fields else [values]),
             [
                 record.headers and [(_to_valid_utf8(name), value) for name, value in record.headers]
                 for record in records
             ],
             [record.value is None for record in records],
         ]
+        rows = range(len(records))
         if self._policy == "keep":
-            columns.append(
-                [_to_valid_utf8(errors[record.offset]) if record.offset in errors else None for record in records]
-            )
-            columns.append([record.key if record.offset in errors else None for record in records])
-            columns.append([record.value if record.offset in errors else None for record in records])
+            columns.append([reasons.get(row) for row in rows])
+            columns.append([records[row].key if row in reasons else None for row in rows])
+            columns.append([records[row].value if row in reasons else None for row in rows])
         arrays = [
             pa.array(column, field.type) if isinstance(column, list) else column
             for column, field in zip(columns, self.schema, strict=True)
         ]
         batch = pa.RecordBatch.from_arrays(arrays, schema=self.schema)
+        if reasons and self._policy == "skip":
+            batch = batch.filter(pa.array([row not in reasons for row in rows], pa.bool_()))
         self._nested.warn_if_precision_lost(batch)
-        return batch, len(errors)
+        return batch, len(reasons)
+
+    def _decode_part(
+        self, part: str, payloads: list[bytes | None], records: Sequence[Record], failures: dict[int, _Failure]
+    ) -> Any:
+        """Arrow's array of the keys or the values. A bad one is null, and its row is added to ``failures``."""
+        kind, read = self._parts[part]
+        values: list[Any] = []
+        for payload, record in zip(payloads, records, strict=True):
+            try:
+                values.append(None if payload is None else read(payload, record.headers))
+            except (ValueError, RecursionError) as cause:
+                failures[len(values)] = _Failure(part, cause)
+                values.append(None)
+        column = build_column(kind, values)
+        if column.misfits:
+            for row, misfit in column.misfits.items():
+                failures[row], values[row] = _Failure(part, misfit), None
+            column = build_column(kind, values)
+        return _to_array(column, self._types[part])
 
 
 def _to_valid_utf8(text: str) -> str:

@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion.client.frames import kinds
-from logeion.client.frames.cells import build_cell_converter
+from logeion.client.frames.columns import Column, build_column
 from logeion.client.frames.kinds import Kind, Path, collection_column_type, find_incompatible_column, merge_column_types
 from logeion.client.frames.of_schemas import column_type_of_schema
 from logeion.client.frames.of_types import column_type_of_hint
@@ -30,6 +30,26 @@ def shown(kind: Kind) -> Any:
     if kind.parts:
         return (kind.name, shown(kind.parts[""]))
     return f"decimal {kind.precision},{kind.scale}" if kind.precision else kind.name
+
+
+def cell_at(kind: Kind, column: Column, row: int) -> Any:
+    if (at := row if column.places is None else column.places[row]) is None:
+        return None
+    if kind.name == "struct":
+        parts = zip(kind.parts.items(), column.parts, strict=True)
+        return {name: cell_at(of_part, part, at) for (name, of_part), part in parts}
+    if not kind.parts:
+        return column.cells[at]
+    first, end = column.offsets[at : at + 2]
+    items = [cell_at(kind.parts[""], column.parts[0], item) for item in range(first, end)]
+    return items if kind.name == "list" else list(zip(column.cells[first:end], items, strict=True))
+
+
+def to_cell(kind: Kind, value: Any) -> Any:
+    column = build_column(kind, [None, value])
+    if column.misfits:
+        raise column.misfits[1]
+    return cell_at(kind, column, 1)
 
 
 class Colour(enum.Enum):
@@ -115,7 +135,7 @@ class Loose(TypedDict):
 )
 def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any) -> None:
     kind = column_type_of_hint(hint, Path())
-    assert (shown(kind), build_cell_converter(kind)(value)) == (columns, cell)
+    assert (shown(kind), to_cell(kind, value)) == (columns, cell)
 
 
 @pytest.mark.parametrize(
@@ -143,7 +163,27 @@ def test_a_type_gives_its_columns(hint: Any, columns: Any, value: Any, cell: Any
 )
 def test_a_value_that_arrow_would_change_or_refuse_fails_with_its_field(kind: Kind, value: Any) -> None:
     with pytest.raises(PayloadError, match=r"^field outer\.inner: .* does not fit a column of"):
-        build_cell_converter(Kind("struct", {"outer": Kind("struct", {"inner": kind})}))({"outer": {"inner": value}})
+        to_cell(Kind("struct", {"outer": Kind("struct", {"inner": kind})}), {"outer": {"inner": value}})
+
+
+def test_each_value_of_a_column_gets_the_error_of_its_first_misfit() -> None:
+    line = Kind("struct", {"count": kinds.INT, "name": kinds.TEXT})
+    kind = Kind("struct", {"lines": collection_column_type("list", line), "paid": kinds.BOOL})
+    values = [
+        None,
+        {"lines": []},
+        {"lines": [None, {"name": []}, {"count": 0.5}], "paid": 1},
+        {"lines": None, "paid": 2},
+        {"lines": [{"count": 1}]},
+        7,
+        {"lines": [{"count": 2**63, "name": []}]},
+    ]
+    assert {row: str(error) for row, error in build_column(kind, values).misfits.items()} == {
+        2: "field lines.name: [] does not fit a column of text",
+        3: "field paid: 2 does not fit a column of bool",
+        5: "7 does not fit a column of struct",
+        6: f"field lines.count: {2**63} does not fit a column of int",
+    }
 
 
 @pytest.mark.parametrize(
@@ -202,4 +242,4 @@ def test_the_merged_columns_hold_each_version(versions: list[Kind]) -> None:
 
 
 def test_a_large_double_that_javascript_writes_as_an_integer_is_a_float():
-    assert build_cell_converter(kinds.FLOAT)(123456789012345680000) == 1.2345678901234568e20
+    assert to_cell(kinds.FLOAT, 123456789012345680000) == 1.2345678901234568e20
