@@ -10,6 +10,8 @@ from typing import Any
 
 import msgspec
 
+from logeion.client import telemetry
+from logeion.client.producer.record_bytes import Headers
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
 
@@ -179,13 +181,22 @@ class Windows(State[Any, Any], abc.ABC):
         return Due(functools.partial(self._emit_window, window), key, total)
 
     def _emit_window(self, window: Window[Any, Any], task: Task) -> None:
-        current_draft_and_rows(self)[0].time_ms = window.end_ms - 1
-        to = self._aggregation.to
+        draft, to = current_draft_and_rows(self)[0], self._aggregation.to
+        draft.time_ms = window.end_ms - 1
         if isinstance(to, Topic):
-            headers = [(START_HEADER, b"%d" % window.start_ms), (END_HEADER, b"%d" % window.end_ms)]
-            task.send(to, window.value, window.key, headers=headers)
+            # Not through ``task.send``: its check of these headers would take a twentieth of a hopping window's time.
+            headers = _bounds_headers(window.start_ms, window.end_ms)
+            draft.add_output(to if to.schemas else to.name, *to.encode(window.value, window.key), headers)
+            if (tracer := telemetry.tracer) is not None:
+                draft.trace_last_output(tracer)
         else:
             to(window, task)
+
+
+@functools.lru_cache(1)
+def _bounds_headers(start_ms: int, end_ms: int) -> Headers:
+    """The windows of all keys close one after the other, so they share these."""
+    return (START_HEADER, b"%d" % start_ms), (END_HEADER, b"%d" % end_ms)
 
 
 class FixedWindows(Windows):
