@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
-from functools import partial
 from typing import Any, NamedTuple, get_args
 
 from logeion.schemas import Schema, SchemaError
@@ -25,6 +24,8 @@ from .of_types import column_type_of_hint
 # Runs a coroutine on the cluster's loop, and waits for its result.
 Run = Callable[[Coroutine[Any, Any, Any]], Any]
 Headers = list[tuple[str, bytes | None]]
+# The byte 0 and a schema's id.
+_PREFIX_BYTES = 5
 
 
 class Part(NamedTuple):
@@ -124,12 +125,17 @@ class _Registered:
         # Other schemas that records name, and the decoder of each schema's message. A text says why there is none.
         self._others: dict[int | str, Schema | str] = {}
         self._decoders: dict[tuple[int | str, tuple[int, ...], str | None], Callable[[bytes], Any] | str] = {}
+        # The decoders that a prefix alone chooses. In Protobuf, the path to a message follows it.
+        self._by_prefix: dict[bytes, Callable[[bytes], Any]] = {}
 
     def to_part(self) -> Part:
         return Part(self._kind, self._decode)
 
     def _decode(self, data: bytes, headers: Headers) -> Any:
-        framed = parse_wire_format(data, dict(headers).get(self._header) if headers else None)
+        header = dict(headers).get(self._header) if headers else None
+        if header is None and (known := self._by_prefix.get(data[:_PREFIX_BYTES])) is not None:
+            return known(data[_PREFIX_BYTES:])
+        framed = parse_wire_format(data, header)
         schema_id = framed.schema_id
         schema = self._versions.get(schema_id) or self._others.get(schema_id)
         if schema is None:
@@ -144,6 +150,8 @@ class _Registered:
             )
         if isinstance(decode, str):
             raise ValueError(decode)
+        if header is None and isinstance(schema_id, int) and schema.format != "PROTOBUF":
+            put_with_eviction(self._by_prefix, data[:_PREFIX_BYTES], decode)
         return decode(payload)
 
     def _fetch_unlisted_schema(self, schema_id: int | str) -> Schema | str:
@@ -167,7 +175,7 @@ class _Registered:
             merge_column_types([self._kind, column_type_of_schema(schema, indexes, payload)]), self._kind
         )
         if lacking is None:
-            return partial(schema.decode, indexes=indexes)
+            return lambda data: schema.decode(data, indexes)
         return (
             f"the columns cannot hold {lacking or 'the value'!r} of its schema {schema_id}; "
             "name that schema's subject too, or give the topic's type"
