@@ -36,6 +36,7 @@ MAY_CATCH_ALL = re.compile(
     r"|logeion/streams/(machine|cluster/tails)\.py"  # on_error decides about what a handler or a class raises
     r"|actors/mirror/(job|local)\.py"  # one mirror's failure does not end the others
     r"|client/(queues/attempts|letters/reasons)\.py"  # a job's failure does not end its worker
+    r"|client/consumer/look_ahead\.py"  # a later record's error is raised when the program reaches that record
     r"|client/database/sql\.py"  # one record's on_commit hook does not drop those of the others
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program
     r"|client/(net/authentication|producer/(deliveries|sender)|blocking/(producer|log_relay|handler_threads))\.py"

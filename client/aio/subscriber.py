@@ -15,6 +15,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from functools import partial
 from typing import Any, Unpack
 
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
@@ -50,7 +51,7 @@ from ..producer.transaction_offsets import TransactionSource
 from ..registry.readers import Readers
 from ..settings import ConsumerSettings, FetchSettings, validate_settings
 from ..stop_signals import StoppableLoop, stop_task_on_sigterm
-from ..topics import DecodeError, Record, Topic, TopicName, raw_topic
+from ..topics import Record, Topic, TopicName, raw_topic
 from .handler_tasks import HandlerTasks
 from .safety import parse_safety
 
@@ -516,12 +517,12 @@ class Subscriber[K, V]:
                 if isinstance(error, UnknownTopicOrPartitionError) or not retry_advice(error).retry:
                     raise
                 return  # an outage: the next read tries again
-        if self._handout.dead is not None and not self._handout.dead_letter_topic_of(self._handout.dead[0].tp):
+        if not (letters_topic := self._handout.dead_letter_topic):
             self._handout.dead = None  # only ``run`` makes this letter, and a loop raises the error
         if self._handout.dead is not None:
-            self._handout.skip_dead_lettered_record(
-                *await self._run_shielded(self._send_to_dead_letter_topic, *self._handout.dead)
-            )
+            write = partial(self._letters.write_together, letters_topic)
+            await self._run_shielded(self._handout.ahead.store_letters, self._handout.dead, write)
+            self._handout.skip_dead_lettered_record()
         elif not idle:
             await self._fetch_records_or_schema(idle=False)
         else:
@@ -599,12 +600,6 @@ class Subscriber[K, V]:
                 lags[labels] = max(at.high_watermark - at.next_record, 0) + waiting.get(at, 0)
                 lags[labels] += unfinished.get(at.tp, 0)
         return lags
-
-    async def _send_to_dead_letter_topic(self, position: Position, error: DecodeError) -> tuple[Position, DecodeError]:
-        topic = self._topics[error.where.topic].dead_letters
-        await self._letters.write(topic, error.where, error.raw, error)
-        telemetry.DEAD_LETTERS.add(1, self._group or "", error.where.topic)
-        return position, error
 
     @with_argument_checks
     def assign(
@@ -779,8 +774,7 @@ class Subscriber[K, V]:
             raise KeyError(tp)
 
     def _seek(self, tp: TopicPartition, offset: int) -> None:
-        if self._handout.dead is not None and self._handout.dead[0].tp == tp:
-            self._handout.dead = None
+        self._handout.cancel_letter([tp])
         self._at_end = False
         self._consumer.seek(tp, offset)
 

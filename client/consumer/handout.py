@@ -6,7 +6,8 @@ None of this waits, so a blocking consumer takes records on the program's own th
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any
 
 from logeion.wire.errors import ConfigError, LogeionError
@@ -20,6 +21,7 @@ from ..registry.readers import Read, Readers, SchemaNeededError
 from ..topics import DecodeError, Record, Topic, plain_decoders
 from .consumer import Consumer
 from .life import Life
+from .look_ahead import Dead, LookAhead
 
 # By partition, the offset after the last record that was handed out.
 Ends = dict[TopicPartition, int]
@@ -69,7 +71,8 @@ class Handout[K, V]:
         self.has_group: bool = group is not None
         self.tracks: bool = group is not None  # whether finished records can be committed
         self.lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
-        self.dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
+        self.dead: Dead | None = None  # the next record waits for its letter; those of later ones go with it
+        self.ahead: LookAhead = LookAhead(self._group)
         self.is_reserved: bool = False  # ``run`` takes all records
 
     def add_topics(self, topics: Sequence[Topic[K, V]]) -> None:
@@ -80,6 +83,8 @@ class Handout[K, V]:
     def add_records(self, position: Position, records: list[Any] | Deferred) -> None:
         """Queues records from ``Consumer.getchunks``."""
         is_public = position.tp.topic in self.public
+        if not self._chunks:
+            self.ahead.reads.clear()
         if isinstance(records, Deferred):
             self._chunks.append((position, deque(), is_public, records))
         else:
@@ -171,6 +176,8 @@ class Handout[K, V]:
             tp, progress = position.tp, position.progress
             topic, partition = tp
             read, (decode_key, decode_value) = self._reads[topic], self._decoders[topic]
+            if position in self.ahead.reads:
+                read, decode_value = self.ahead.reads[position], None
             while records and not (position.gone or position.paused):
                 if is_public:
                     record = raw = records.popleft()
@@ -224,10 +231,11 @@ class Handout[K, V]:
         while (chunk := self._next_ready_chunk(RUN)) is not None:
             position, records, is_public, _ = chunk
             tp = position.tp
+            read = self.ahead.reads.get(position) or self._reads[tp.topic]
             try:
-                record: Record[K, V] = records[0] if is_public else self._reads[tp.topic](tp, records[0])
+                record: Record[K, V] = records[0] if is_public else read(tp, records[0])
             except (DecodeError, SchemaNeededError) as error:
-                if self._apply_decode_error_policy(chunk, error):
+                if self._apply_decode_error_policy(chunk, error, 1):
                     continue
                 break
             position.progress.handed = position.progress.gathered = records.popleft().offset + 1
@@ -247,10 +255,11 @@ class Handout[K, V]:
 
     # Records that cannot be decoded
 
-    def _apply_decode_error_policy(self, chunk: Chunk, error: DecodeError | SchemaNeededError) -> bool:
+    def _apply_decode_error_policy(self, chunk: Chunk, error: DecodeError | SchemaNeededError, wanted: int) -> bool:
         """Applies the topic's ``on_decode_error`` to the chunk's first record. Returns whether it was removed.
 
         The record stays if the policy raises the error, and until its dead letter is sent or its schema is fetched.
+        ``wanted`` is the number of records that the caller still wants.
         """
         if isinstance(error, SchemaNeededError):
             self.lacking = error
@@ -260,25 +269,52 @@ class Handout[K, V]:
             topic = self._topics[position.tp.topic]
             telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type_label(error))
             troubles.note_error(self._group, error, is_final=topic.policy != "raise")
-            if topic.policy == "raise":
-                raise error
-            if topic.policy == "dead-letter":
-                self.dead = position, error
+            if topic.policy != "skip" and not self.ahead.take_stored_letter(error):
+                if topic.policy == "raise":
+                    raise error
+                self.wait_for_letter(position, error, wanted)
                 return False
             position.progress.mark_skipped(offset)
         records.popleft()
         return True
 
-    def dead_letter_topic_of(self, tp: TopicPartition) -> str:
-        """The topic that ``on_decode_error`` names; else empty."""
-        return self._topics[tp.topic].dead_letters
+    def wait_for_letter(self, position: Position, error: DecodeError, wanted: int) -> None:
+        """Stops the hand-out until the letter of the next record, which has this error, is stored."""
+        following = self._iter_following_records(topic := position.tp.topic)
+        self.dead = self.ahead.find_dead_records((position, error), following, self._reads[topic], wanted)
 
-    def skip_dead_lettered_record(self, position: Position, error: DecodeError) -> None:
-        """Passes the record whose dead letter was sent."""
-        self.dead = None
-        position.progress.mark_skipped(error.raw.offset)
-        if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
-            self._chunks[0][1].popleft()
+    def _iter_following_records(self, topic: str) -> Iterator[tuple[Position, list[Any]]]:
+        """The records after the next one, a few at a time, as far as they are of this topic and can be read."""
+        for number, (position, records, _, later) in enumerate(self._chunks.copy()):
+            if position.gone or position.paused or position.tp in self._consumer.blocked:
+                continue
+            if position.tp.topic != topic:
+                return
+            yield position, list(islice(records, 0 if number else 1, None))
+            while later.count:
+                if later.error is not None:
+                    return
+                had = len(records)
+                later.decode_into(records, RUN)
+                yield position, list(islice(reversed(records), len(records) - had))[::-1]
+
+    @property
+    def dead_letter_topic(self) -> str:
+        """The topic that ``on_decode_error`` names for ``dead``; else empty."""
+        return self._topics[self.dead[0][0].tp.topic].dead_letters if self.dead else ""
+
+    def skip_dead_lettered_record(self) -> None:
+        """Passes the next record if its dead letter is stored, and lets the hand-out go on."""
+        dead, self.dead = self.dead, None
+        if dead and self.ahead.take_stored_letter(error := dead[0][1]):
+            dead[0][0].progress.mark_skipped(error.raw.offset)
+            if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
+                self._chunks[0][1].popleft()
+
+    def cancel_letter(self, partitions: Container[TopicPartition]) -> None:
+        """Lets the hand-out go on if it waits for the letter of a record in these partitions."""
+        if self.dead and self.dead[0][0].tp in partitions:
+            self.dead = None
 
     # Batches
 
@@ -293,7 +329,7 @@ class Handout[K, V]:
                 try:
                     self._fill_batch_from_chunk(gathered, chunk, min(most - gathered.count, len(chunk[1])))
                 except (DecodeError, SchemaNeededError) as error:
-                    if not self._apply_decode_error_policy(chunk, error):
+                    if not self._apply_decode_error_policy(chunk, error, most - gathered.count):
                         break
             gathered.is_stopped = self._next_decode_error is not None
         except Exception:
@@ -304,7 +340,8 @@ class Handout[K, V]:
 
     def _fill_batch_from_chunk(self, gathered: Gathered, chunk: Chunk, count: int) -> None:
         position, records, is_public, _ = chunk
-        tp, progress, read = position.tp, position.progress, self._reads[position.tp.topic]
+        tp, progress = position.tp, position.progress
+        read = self.ahead.reads.get(position) or self._reads[tp.topic]
         fetched: list[Any] = []
         made = fetched if is_public else []
         try:
@@ -385,8 +422,7 @@ class Handout[K, V]:
                 taken[tp] = first
                 self._consumer.seek(tp, first)
         self.in_use -= {at for at in self.in_use if at.tp in taken}
-        if self.dead is not None and self.dead[0].tp in taken:
-            self.dead = None
+        self.cancel_letter(taken)
         return taken
 
     def unfinished_offsets(self, positions: Iterable[Position]) -> Ends:
@@ -426,7 +462,7 @@ class Handout[K, V]:
                 try:
                     self._fill_batch_from_chunk(gathered, chunk, min(room(position.tp), len(records)))
                 except (DecodeError, SchemaNeededError) as error:
-                    return self._apply_decode_error_policy(chunk, error) or bool(gathered.count)
+                    return self._apply_decode_error_policy(chunk, error, 1) or bool(gathered.count)
                 return True
             elif later.error is None:
                 later.decode_into(records, room(position.tp))

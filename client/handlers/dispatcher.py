@@ -20,6 +20,7 @@ from ..consumer.closing import run_to_completion
 from ..consumer.consumer import Consumer
 from ..consumer.handout import Gathered, Handout
 from ..consumer.life import Life, State
+from ..consumer.look_ahead import Dead
 from ..crashes import GRACE_S
 from ..errors import DeadlineError, HandlerNotRunError, RetryLaterError
 from ..positions import Position, TopicPartition
@@ -196,7 +197,7 @@ class Dispatcher:
             elif self._take_records():
                 self._start_handlers()
             elif self._retrier is not None and self._handout.dead and self._life.state is not State.FAILED:
-                await self._set_undecodable_record_aside(self._retrier, *self._handout.dead)
+                await self._set_undecodable_record_aside(self._retrier, self._handout.dead)
             elif self._consumer.finished and not boxes.is_empty and not self._has_reason_to_read:
                 await self._wait_until_wanted()
             else:
@@ -205,11 +206,10 @@ class Dispatcher:
                     return
                 await asyncio.sleep(0)
 
-    async def _set_undecodable_record_aside(self, retrier: Retrier, at: Position, error: DecodeError) -> None:
+    async def _set_undecodable_record_aside(self, retrier: Retrier, dead: Dead) -> None:
         """After a failure the record is still the handout's next one."""
-        topic = self._handout.dead_letter_topic_of(at.tp)
-        if await retrier.try_to_store_letter(at.tp, error.raw, error, topic=topic):
-            self._handout.skip_dead_lettered_record(at, error)
+        if await retrier.try_to_store_undecodable(self._handout.ahead, dead, self._handout.dead_letter_topic):
+            self._handout.skip_dead_lettered_record()
         else:
             await clock.sleep(STORE_AGAIN_S)
 
@@ -234,7 +234,7 @@ class Dispatcher:
         except DecodeError as error:
             sets_aside = self._retrier is not None and not self._retrier.must_end
             if sets_aside and (at := self._consumer.at(error.where)) is not None:
-                self._handout.dead = at, error
+                self._handout.wait_for_letter(at, error, 1)
                 return True
             # The program may seek past the bad record, so all records before it must be finished first.
             if not boxes.has_unfinished_records(error.where):

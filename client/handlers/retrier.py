@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from logeion.wire.errors import LogeionError
 
 from .. import clock, telemetry
+from ..consumer.look_ahead import Dead, LookAhead
 from ..consumer.tasks import cancel_and_wait
 from ..errors import RejectError
 from ..positions import TopicPartition
+from ..topics import DecodeError
 from .failure_log import FailureLog, describe_error, log
 from .mailboxes import Entry, Mailboxes
 from .retries import Retries, RetryPolicy
@@ -27,7 +30,7 @@ WARN_EVERY_S = 60.0
 
 
 class Letters(Protocol):
-    """Stores dead letters, as ``LetterWriter`` does. Both calls raise LogeionError."""
+    """Stores dead letters, as ``LetterWriter`` does. All calls raise LogeionError."""
 
     async def prepare(self, topic: str) -> None: ...
 
@@ -40,6 +43,10 @@ class Letters(Protocol):
         attempts: int | None = None,
         *,
         needs_copy: bool = True,
+    ) -> None: ...
+
+    async def write_together(
+        self, topic: str, undecodable: Sequence[DecodeError], stored: list[DecodeError], *, needs_copy: bool = True
     ) -> None: ...
 
 
@@ -134,32 +141,45 @@ class Retrier:
         task.add_done_callback(lambda _: self._on_letter_stored(entry, task))
 
     async def _store_letter(self, entry: Entry, error: Exception, calls: int) -> None:
-        while not await self.try_to_store_letter(entry.window.tp, entry.fetched, error, calls):
+        tp, fetched, topic = entry.window.tp, entry.fetched, self._topic
+        write = partial(self._letters.write, topic, tp, fetched, error, attempts=calls, needs_copy=False)
+        while not await self._try_to_store(write, topic, tp, fetched.offset):
             self._boxes.end_call(entry)
             self._on_change(False)
             await clock.sleep(STORE_AGAIN_S)
+        telemetry.DEAD_LETTERS.add(1, self._group, tp.topic)
+        self._log_letter(topic, tp, fetched.offset, error)
 
-    async def try_to_store_letter(
-        self, tp: TopicPartition, fetched: Any, error: Exception, calls: int | None = None, topic: str = ""
+    async def try_to_store_undecodable(self, ahead: LookAhead, dead: Dead, topic: str) -> bool:
+        """Returns whether the first of these letters is stored. A ``topic`` replaces the group's own."""
+        topic, first = topic or self._topic, dead[0][1]
+
+        async def write() -> None:
+            write_together = partial(self._letters.write_together, topic, needs_copy=False)
+            for error in await ahead.store_letters(dead, write_together):
+                self._log_letter(topic, error.where, error.raw.offset, error)
+
+        return await self._try_to_store(write, topic, first.where, first.raw.offset)
+
+    async def _try_to_store(
+        self, write: Callable[[], Awaitable[None]], topic: str, tp: TopicPartition, offset: int
     ) -> bool:
-        """Logs what has happened, and returns whether the letter is stored. ``topic`` replaces the group's own.
-
-        A ``run`` that must end does not wait for its letters' topic: it gets the LogeionError.
-        """
-        topic, place = topic or self._topic, f"{tp.topic}[{tp.partition}] offset {fetched.offset}"
+        """Logs a failure. A ``run`` that must end does not wait for its letters' topic: it gets the LogeionError."""
         try:
             if topic == self._topic:
                 await self._prepare_topic()
-            await self._letters.write(topic, tp, fetched, error, attempts=calls, needs_copy=False)
+            await write()
         except LogeionError as failure:
+            place = f"{tp.topic}[{tp.partition}] offset {offset}"
             if self.must_end:
                 failure.add_note(f"while storing the dead letter of {place}")
                 raise
             self._unstored.add(f"{place} stays unfinished until topic {topic!r} takes its dead letter", failure)
             return False
-        telemetry.DEAD_LETTERS.add(1, self._group, tp.topic)
-        self._given_up.add(f"{place} is now a dead letter in topic {topic!r}", error)
         return True
+
+    def _log_letter(self, topic: str, tp: TopicPartition, offset: int, error: Exception) -> None:
+        self._given_up.add(f"{tp.topic}[{tp.partition}] offset {offset} is now a dead letter in topic {topic!r}", error)
 
     async def _prepare_topic(self) -> None:
         """Only the first letter does this, so a service that may only read can start."""

@@ -5,6 +5,9 @@ from __future__ import annotations
 import logging
 import math
 import shlex
+import time
+from collections import deque
+from collections.abc import Iterator, Sequence
 from typing import Any, cast
 
 from logeion.wire import apis, errors
@@ -14,14 +17,15 @@ from logeion.wire.records import Record as RawRecord
 
 from .. import clock
 from ..address_secrets import remove_address_secrets
-from ..errors import RejectError, said
+from ..errors import BufferFullError, RejectError, said
 from ..net.cluster import METADATA, Cluster
 from ..positions import TopicPartition
+from ..producer.batches import OutgoingBatch
 from ..producer.producer import Producer
-from ..producer.too_large import may_be_too_large
+from ..producer.too_large import DEFAULT_BYTES, fetch_max_message_bytes, may_be_too_large
 from ..topics import DecodeError, Record
 from .headers import Death, format_place, iter_letter_forms
-from .reasons import acknowledgement_reason
+from .reasons import acknowledgement_reason, name_exception
 from .topics import (
     check_takes_letters,
     create_missing_letters_topic,
@@ -40,6 +44,7 @@ class LetterWriter:
         self._cluster, self._group = cluster, group
         self._producer: Producer | None = None
         self._known_until: dict[str, float] = {}
+        self._limits: dict[str, int] = {}  # ``max.message.bytes`` by topic
         self._prepared: str | None = None
 
     async def prepare(self, topic: str) -> None:
@@ -84,6 +89,75 @@ class LetterWriter:
         """
         if isinstance(fetched, Record):
             fetched = RawRecord(fetched.offset, fetched.timestamp_ms, fetched.key, fetched.value, fetched.headers)
+        producer = await self._producer_for(topic)
+        *copies, bare = self._iter_forms(where, fetched, error, attempts)
+        # A letter gets the current time. With the record's own, retention might delete it at once.
+        for letter in copies:
+            try:
+                if may_be_too_large(letter.key, letter.value, letter.headers):
+                    await producer.prepare(topic)
+                    await (await producer.place_large(topic, letter.value, letter.key, letter.headers))
+                else:
+                    await producer.send(topic, letter.value, letter.key, headers=letter.headers)
+            except errors.MessageTooLargeError as refusal:
+                if needs_copy and letter is copies[-1]:
+                    raise
+                why = said(refusal)
+            else:
+                return
+        await producer.send(topic, headers=bare.headers)
+        log.warning(
+            "%sits dead letter has no copy, so a redrive works only while the record is kept: %s",
+            *(format_place(where, fetched.offset), why),
+        )
+
+    async def write_together(
+        self, topic: str, undecodable: Sequence[DecodeError], stored: list[DecodeError], *, needs_copy: bool = True
+    ) -> None:
+        """``write`` for these records, in order. Adds each to ``stored`` once its letter is, also if another fails."""
+        left = deque(undecodable)
+        while left:
+            alone = await self._write_fitting(topic, left, stored) if len(left) > 1 else [left.pop()]
+            for error in alone:
+                await self.write(topic, error.where, error.raw, error, needs_copy=needs_copy)
+                stored.append(error)
+
+    async def _write_fitting(
+        self, topic: str, left: deque[DecodeError], stored: list[DecodeError]
+    ) -> list[DecodeError]:
+        """Takes letters from ``left`` while they surely fit the topic. Returns those that must go alone next.
+
+        Later letters would overtake one that is refused for its size. And a broker refuses a batch for one record.
+        """
+        producer = await self._producer_for(topic)
+        if topic not in self._limits:
+            self._limits[topic] = await fetch_max_message_bytes(self._cluster, topic) or DEFAULT_BYTES
+        await producer.look_up(topic, None)
+        sent: list[tuple[DecodeError, OutgoingBatch, int]] = []
+        limit, now_ms, alone = min(self._limits[topic], DEFAULT_BYTES), time.time_ns() // 1_000_000, []
+        while left and not alone:
+            letter = next(self._iter_forms((error := left[0]).where, error.raw, error, None))
+            if may_be_too_large(letter.key, letter.value, letter.headers, limit):
+                alone.append(error)
+            else:
+                try:
+                    sent.append((error, *producer.place(topic, letter.value, letter.key, letter.headers, None, now_ms)))
+                except BufferFullError:
+                    alone.append(error)
+            left.popleft()
+        await producer.settle()
+        refused: dict[DecodeError, errors.LogeionError] = {}
+        for error, batch, index in sent:
+            if (failure := batch.get_error_and_mark_seen(index)) is None:
+                stored.append(error)
+            else:
+                refused[error] = failure
+        for failure in refused.values():
+            if not isinstance(failure, errors.KafkaError):
+                raise failure  # no refusal: the letter may be stored, and another try would take as long
+        return [*refused, *alone]
+
+    async def _producer_for(self, topic: str) -> Producer:
         if clock.now() >= self._known_until.get(topic, -math.inf):
             await try_to_create_letters_topic(self._cluster, topic)
             self._known_until[topic] = clock.now() + KNOWN_S if topic == self._prepared else math.inf
@@ -92,35 +166,21 @@ class LetterWriter:
             producer = Producer(self._cluster, linger_ms=0, max_request_size=size, raise_on_failure=False)
             producer.is_held = False  # only the letter's own record waits for it
             self._producer = await producer.__aenter__()
-        source = self._cluster.metadata.topics.get(where.topic)
-        exception, text = acknowledgement_reason(error) or ("", "")
-        if isinstance(error, RejectError) and text:
-            exception = ""  # a reason that the handler gave, as for ``job.reject``
+        return self._producer
+
+    def _iter_forms(
+        self, where: TopicPartition, fetched: RawRecord, error: BaseException | str, attempts: int | None
+    ) -> Iterator[RawRecord]:
         if isinstance(error, DecodeError) and (error.where, error.raw.offset) == (where, fetched.offset):
-            text = remove_address_secrets(str(error))
+            exception, text = name_exception(type(error)), remove_address_secrets(str(error))
         else:
+            exception, text = acknowledgement_reason(error) or ("", "")
+            if isinstance(error, RejectError) and text:
+                exception = ""  # a reason that the handler gave, as for ``job.reject``
             text = format_place(where, fetched.offset) + ": ".join(filter(None, (exception, text)))
+        source = self._cluster.metadata.topics.get(where.topic)
         death = Death(self._group, text, exception, attempts, len(source.partitions) if source else 0)
-        *copies, bare = iter_letter_forms(where, fetched, death)
-        # A letter gets the current time. With the record's own, retention might delete it at once.
-        for letter in copies:
-            try:
-                if may_be_too_large(letter.key, letter.value, letter.headers):
-                    await self._producer.prepare(topic)
-                    await (await self._producer.place_large(topic, letter.value, letter.key, letter.headers))
-                else:
-                    await self._producer.send(topic, letter.value, letter.key, headers=letter.headers)
-            except errors.MessageTooLargeError as refusal:
-                if needs_copy and letter is copies[-1]:
-                    raise
-                why = said(refusal)
-            else:
-                return
-        await self._producer.send(topic, headers=bare.headers)
-        log.warning(
-            "%sits dead letter has no copy, so a redrive works only while the record is kept: %s",
-            *(format_place(where, fetched.offset), why),
-        )
+        return iter_letter_forms(where, fetched, death)
 
     async def close(self) -> None:
         """A letter that is still under way fails. Its record was not committed."""

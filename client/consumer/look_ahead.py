@@ -1,0 +1,122 @@
+"""Finds further undecodable records among the fetched ones, so that their dead letters share one write.
+
+docs/design/groups.md#letters-of-undecodable-records has the reasons for the limits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
+
+from logeion.wire.errors import LogeionError
+from logeion.wire.records import Record as RawRecord
+
+from .. import clock, telemetry
+from ..positions import Position, TopicPartition
+from ..registry.readers import Read
+from ..topics import DecodeError, Record
+
+# The most letters of one write.
+LETTERS_MAX = 1000
+# A look passes about as many good records as the program takes in this time, and at most so many.
+AHEAD_S, AHEAD_MAX = 0.1, 8000
+# So many looks pass no record that the program has not asked for. A few bad records then cause no early letter.
+CAUTIOUS_LOOKS = 8
+# How many stored letters are remembered. Those of a lost partition are never taken out.
+STORED_MAX = 10 * LETTERS_MAX
+
+# Undecodable records of one topic, in the order of their hand-out.
+Dead = list[tuple[Position, DecodeError]]
+# ``LetterWriter.write_together``, for one topic of letters.
+WriteLetters = Callable[[list[DecodeError], list[DecodeError]], Awaitable[None]]
+
+
+class LookAhead:
+    """Remembers the good records that it has decoded, and the bad ones whose letters are stored."""
+
+    def __init__(self, group: str) -> None:
+        self._group = group
+        self.reads: dict[Position, Read] = {}  # these decode no record a second time
+        self._stored: dict[object, None] = {}  # the oldest first
+        self._looks = 0
+        self._reach = 1.0
+        self._stored_at = 0.0
+
+    def find_dead_records(
+        self,
+        first: tuple[Position, DecodeError],
+        following: Iterable[tuple[Position, list[RawRecord]]],
+        read: Read,
+        wanted: int,
+    ) -> Dead:
+        """``first`` and the next records that need a letter. The program has asked for ``wanted`` good ones."""
+        dead = [first]
+        self._looks += 1
+        if self._looks == 1:
+            return dead  # an earlier process may have ended because this letter was refused
+        left, earlier, self.reads = max(wanted, self._adjust_reach()), self.reads, {}
+        decoded_at: dict[Position, dict[int, Record[Any, Any]]] = {}
+        for position, records in following:
+            if (decoded := decoded_at.get(position)) is None:
+                decoded = decoded_at[position] = {}
+                self.reads[position] = _read_unless_decoded(decoded, read)
+            tp, read_once = position.tp, earlier.get(position, read)
+            for raw in records:
+                try:
+                    decoded[raw.offset] = read_once(tp, raw)
+                except DecodeError as error:
+                    if not position.progress.has_skipped(raw.offset) and _identify(tp, raw) not in self._stored:
+                        dead.append((position, error))
+                        if len(dead) == LETTERS_MAX:
+                            return dead
+                except Exception:  # a missing schema or a validator's bug; the hand-out meets it at this record
+                    return dead
+                else:
+                    if not (left := left - 1):
+                        return dead
+        return dead
+
+    def _adjust_reach(self) -> int:
+        if self._looks > CAUTIOUS_LOOKS:
+            took_s = max(clock.now() - self._stored_at, AHEAD_S / 2)
+            self._reach = max(1.0, min(self._reach * AHEAD_S / took_s, AHEAD_MAX))
+        return int(self._reach)
+
+    async def store_letters(self, dead: Dead, write: WriteLetters) -> list[DecodeError]:
+        """Returns the errors whose letters it has stored. Raises LogeionError unless the first letter is stored.
+
+        A later letter that fails is tried again when the hand-out has reached its record.
+        """
+        first, stored = dead[0][1], list[DecodeError]()
+        errors = [first, *(error for position, error in dead[1:] if not position.gone)]
+        del dead[1:]  # after a failure the first letter goes alone
+        try:
+            if _identify(first.where, first.raw) not in self._stored:  # by a call that was cancelled
+                await write(errors, stored)
+        except LogeionError:
+            if first not in stored:
+                raise
+        finally:
+            self._remember_letters(stored)
+        return stored
+
+    def _remember_letters(self, stored: list[DecodeError]) -> None:
+        if stored:
+            telemetry.DEAD_LETTERS.add(len(stored), self._group, stored[0].where.topic)
+        self._stored |= {_identify(error.where, error.raw): None for error in stored}
+        if len(self._stored) > STORED_MAX:
+            self._stored = dict.fromkeys(list(self._stored)[-STORED_MAX // 2 :])
+        self._stored_at = clock.now()
+
+    def take_stored_letter(self, error: DecodeError) -> bool:
+        """Whether this record's letter is stored. The caller then passes the record."""
+        return bool(self._stored) and self._stored.pop(_identify(error.where, error.raw), True) is None
+
+
+def _identify(tp: TopicPartition, raw: RawRecord) -> object:
+    """The offset would not do: after a truncation, or in a recreated topic, it may have another record."""
+    return tp, raw.offset, raw.timestamp, hash((raw.key, raw.value, *raw.headers))
+
+
+def _read_unless_decoded(decoded: dict[int, Record[Any, Any]], read: Read) -> Read:
+    return lambda tp, raw: decoded.pop(raw.offset, None) or read(tp, raw)
