@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from logeion.wire.letter_topics import CLIENT_PREFIX, QUEUE_PREFIX
 from logeion.wire.records import Record
 
@@ -19,6 +21,11 @@ Headers = list[tuple[str, bytes | None]]
 
 ERROR_TEXT_MAX = 1000
 TOO_LARGE = "The record is too large for this topic."
+# By the first header of an origin: its prefix, and the names of its partition, offset and group.
+_NAMES_BY_FIRST = {
+    prefix + "topic": (prefix, prefix + "partition", prefix + "offset", prefix + "group")
+    for prefix in (CLIENT_PREFIX, QUEUE_PREFIX)
+}
 
 
 class Death(NamedTuple):
@@ -63,8 +70,8 @@ def format_place(where: TopicPartition, offset: int) -> str:
     return f"{where.topic}[{where.partition}] offset {offset}: "
 
 
-class Origin(NamedTuple):
-    """What the headers of a dead letter tell. ``notes`` has them without their prefix, and ``own`` has the record's.
+class Origin(msgspec.Struct, frozen=True):
+    """What the headers of a dead letter tell. ``told`` has them by name, and ``own`` has the record's.
 
     ``group`` is None if a client without a group wrote the letter, or one of Logeion 0.5.0 or before.
     ``offset`` is negative if a processor's timer or window has failed. Such a letter has no record.
@@ -73,9 +80,20 @@ class Origin(NamedTuple):
     place: TopicPartition
     offset: int
     group: str | None
-    is_of_queue: bool
-    notes: dict[str, bytes]
+    prefix: str
+    told: dict[str, bytes | None]
     own: Headers
+
+    @property
+    def is_of_queue(self) -> bool:
+        """Whether a broker has written the letter."""
+        return self.prefix == QUEUE_PREFIX
+
+    @property
+    def notes(self) -> dict[str, bytes]:
+        """The letter's headers without their prefix."""
+        prefix = self.prefix
+        return {name.removeprefix(prefix): note or b"" for name, note in self.told.items() if name.startswith(prefix)}
 
     @property
     def home_partition(self) -> int | None:
@@ -83,25 +101,26 @@ class Origin(NamedTuple):
 
         So the record follows its key if the topic has grown, or if a person has corrected the key.
         """
-        return None if self.notes.get("partitioner") == b"murmur2" else self.place.partition
+        return None if self.told.get(self.prefix + "partitioner") == b"murmur2" else self.place.partition
 
 
 def parse_origin(headers: Sequence[tuple[str, bytes | None]]) -> Origin | None:
     """None if these are not the headers of a dead letter. If a record has died twice, the last set counts."""
-    firsts = (CLIENT_PREFIX + "topic", QUEUE_PREFIX + "topic")
-    start = max((at for at, (name, _) in enumerate(headers) if name in firsts), default=None)
-    if start is None:
+    for start in range(len(headers) - 1, -1, -1):
+        if (topic_name := headers[start][0]) in _NAMES_BY_FIRST:
+            break
+    else:
         return None
-    prefix = headers[start][0].removesuffix("topic")
-    notes = {name.removeprefix(prefix): note or b"" for name, note in headers[start:] if name.startswith(prefix)}
-    if prefix == QUEUE_PREFIX and "group" not in notes:  # KIP-1191 does not fix the order
-        notes = {name.removeprefix(prefix): note or b"" for name, note in headers if name.startswith(prefix)}
+    prefix, partition_name, offset_name, group_name = _NAMES_BY_FIRST[topic_name]
+    told = dict(headers[start:])
+    if (is_of_queue := prefix == QUEUE_PREFIX) and group_name not in told:  # KIP-1191 does not fix the order
+        told = dict(headers)
     try:
-        place, offset = TopicPartition(notes["topic"].decode(), int(notes["partition"])), int(notes["offset"])
-        group = notes["group"].decode() if "group" in notes or prefix == QUEUE_PREFIX else None
+        place = TopicPartition((told[topic_name] or b"").decode(), int(told[partition_name] or b""))
+        offset = int(told[offset_name] or b"")
+        group = (told[group_name] or b"").decode() if is_of_queue or group_name in told else None
     except KeyError, ValueError:
         return None
     # A tracer may add a header after those of a client's letter.
-    before = headers if prefix == QUEUE_PREFIX else headers[:start]
-    own = [header for header in before if not header[0].startswith(prefix)]
-    return Origin(place, offset, group, prefix == QUEUE_PREFIX, notes, own) if place.partition >= 0 else None
+    own = [header for header in (headers if is_of_queue else headers[:start]) if not header[0].startswith(prefix)]
+    return Origin(place, offset, group, prefix, told, own) if place.partition >= 0 else None

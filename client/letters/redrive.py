@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+import time
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import dataclass
 
 import msgspec
 
@@ -25,7 +25,7 @@ from ..admin.places import Place, Placed, resolve_target_offsets
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.scan import FETCH_BYTES, Scan
-from ..errors import ClientError, said
+from ..errors import BufferFullError, ClientError, said
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from ..producer.producer import Delivery, Producer
@@ -52,8 +52,7 @@ class Redriven(msgspec.Struct, frozen=True):
     """The number of letters that have no copy of their record, and whose original is gone."""
 
 
-@dataclass(frozen=True, eq=False)
-class Letter:
+class Letter(msgspec.Struct, eq=False):
     """A dead letter: its own offset (``at``), what its headers tell, and the job as far as it is copied."""
 
     at: int
@@ -192,7 +191,7 @@ class Redrive:
             async for header, batch, shown in scan.iter_batches(start, end):
                 records = [record for record in self._unpack(batch, header) if record.offset >= start] if shown else []
                 found = filter(None, (parse_dead_letter(record, self._source) for record in records))
-                letters += (letter for letter in found if letter.offset >= 0)  # a timer's letter has no record
+                letters += (letter for letter in found if letter.origin.offset >= 0)  # a timer's has no record
                 size += header.size
                 if len(letters) >= self._together or size >= FETCH_BYTES:
                     yield letters
@@ -225,35 +224,43 @@ class Redrive:
                 "name the topic that shall get the letters (--to TOPIC)",
             )
         originals = await self._fetch_original_jobs(letters)
-        deliveries: dict[Letter, Delivery] = {}
+        jobs: list[tuple[Letter, str, Record]] = []
         for letter in letters:
-            job = record_to_resend(letter, originals.get((letter.place, letter.offset)))
-            if job is None:
+            place = letter.origin.place
+            if (job := record_to_resend(letter, originals.get((place, letter.origin.offset)))) is None:
                 self._empty += 1
-                continue
-            topic = self._to or letter.place.topic
-            self._sent[topic] += 1
-            if producer is not None:
-                partitions = await producer.prepare(topic, auto_create=False)
-                home = letter.origin.home_partition if topic == letter.place.topic else None
-                partition = home if home is not None and home < partitions else None
-                headers = [header for header in job.headers if header[0] != REDRIVE_HEADER]
-                headers += [(REDRIVE_HEADER, self._source.name.encode())] * marks
-                if squeezes or may_be_too_large(job.key, job.value, headers):
-                    limit = 0 if squeezes else None
-                    sent = await producer.place_large(topic, job.value, job.key, headers, partition, limit=limit)
-                else:
-                    await producer.room(record_size_upper_bound(job.key, job.value, headers))
-                    sent = producer.send_nowait(topic, job.value, job.key, headers=headers, partition=partition)
-                deliveries[letter] = sent
-        refused = {}
-        for letter, delivery in deliveries.items():
-            try:
-                await delivery
-            except LogeionError as error:
-                refused[letter] = error
-                self._sent[self._to or letter.place.topic] -= 1
+            else:
+                jobs.append((letter, self._to or place.topic, job))
+        refused = {} if producer is None else await self._send_jobs(jobs, producer, squeezes=squeezes, marks=marks)
+        self._sent.update([topic for letter, topic, _ in jobs if letter not in refused])
         return refused
+
+    async def _send_jobs(
+        self, jobs: list[tuple[Letter, str, Record]], producer: Producer, *, squeezes: bool, marks: bool
+    ) -> dict[Letter, LogeionError]:
+        """Sends each letter's job to its topic. Returns the letters that were not acknowledged, in order."""
+        topics = dict.fromkeys(topic for _, topic, _ in jobs)
+        partitions = {topic: await producer.prepare(topic, auto_create=False) for topic in topics}
+        mark, now_ms = [(REDRIVE_HEADER, self._source.name.encode())] * marks, time.time_ns() // 1_000_000
+        deliveries: dict[Letter, Delivery] = {}
+        for letter, topic, job in jobs:
+            home = letter.origin.home_partition if topic == letter.origin.place.topic else None
+            partition = home if home is not None and home < partitions[topic] else None
+            headers = [header for header in job.headers if header[0] != REDRIVE_HEADER] + mark
+            if squeezes or may_be_too_large(job.key, job.value, headers):
+                limit = 0 if squeezes else None
+                deliveries[letter] = await producer.place_large(
+                    topic, job.value, job.key, headers, partition, limit=limit
+                )
+            while letter not in deliveries:
+                try:
+                    batch, index = producer.place(topic, job.value, job.key, headers, partition, now_ms)
+                except BufferFullError:
+                    await producer.room(record_size_upper_bound(job.key, job.value, headers))
+                else:
+                    deliveries[letter] = Delivery(batch, index, now_ms)
+        await producer.settle()
+        return {letter: error for letter, sent in deliveries.items() if (error := sent.exception()) is not None}
 
     async def _fetch_original_jobs(self, letters: Sequence[Letter]) -> dict[tuple[TopicPartition, int], Record]:
         """The jobs of the letters that may lack parts, as far as their topics still have them."""

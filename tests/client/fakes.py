@@ -19,6 +19,19 @@ OFFSET_FOR_LEADER_EPOCH = 23
 OUT_OF_RANGE, FENCED, UNKNOWN_EPOCH, UNKNOWN_ID = 1, 74, 75, 100
 
 
+class FakeLetters:
+    """The base of the stand-ins for ``LetterWriter``, which have their own ``write``."""
+
+    write: Callable[..., Awaitable[None]]
+
+    async def write_together(self, topic: str, undecodable: list[Any], stored: list[Any], **options: Any) -> None:
+        for error in undecodable:
+            await self.write(topic, error.where, error.raw, error, **options)
+            stored.append(error)
+
+    async def close(self) -> None: ...
+
+
 class FakeCluster(Cluster):
     """Node 1 leads everything; ``coordinator`` looks after all groups. ``before`` may refuse or watch any request."""
 

@@ -16,7 +16,7 @@ from logeion.client.errors import DeadlineError
 from logeion.client.progress import ReadProgress
 from logeion.client.topics import Topic
 from logeion.errors import CoordinatorLoadInProgressError
-from tests.client.fakes import OFFSET_COMMIT, FakeCluster
+from tests.client.fakes import OFFSET_COMMIT, FakeCluster, FakeLetters
 from tests.client.test_reading import A0, A1, NUMBERS, reader, run
 from tests.harness.async_polling import until
 
@@ -40,7 +40,7 @@ def values(batch):
     return [record.value for record in batch]
 
 
-class Letters:
+class Letters(FakeLetters):
     """Stands for the producer of dead letters. A send ends while ``acknowledges`` is set."""
 
     def __init__(self):
@@ -49,8 +49,6 @@ class Letters:
     async def write(self, topic, where, fetched, error):
         self.sent.append(fetched.value)
         await self.acknowledges.wait()
-
-    async def close(self): ...
 
 
 @pytest.fixture

@@ -16,11 +16,11 @@ from logeion.client.handlers import mailboxes
 from logeion.client.handlers.failure_log import ENTRIES_MAX, PERIOD_S, FailureLog
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire.errors import ConfigError, RebalanceInProgressError
-from tests.client.fakes import HEARTBEAT
+from tests.client.fakes import HEARTBEAT, FakeLetters
 from tests.client.test_run_rules import A, Broker, on_a_fake_clock, pass_time, running, until
 
 
-class Letters:
+class Letters(FakeLetters):
     def __init__(self):
         self.stored, self.prepared, self.refusal = {}, [], None
 
@@ -34,8 +34,6 @@ class Letters:
         if self.refusal is not None:
             raise self.refusal
         self.stored[fetched.offset] = topic, error, attempts
-
-    async def close(self): ...
 
 
 @pytest.fixture(autouse=True)

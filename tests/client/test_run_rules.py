@@ -34,7 +34,7 @@ from logeion.wire.errors import (
     UnknownMemberIdError,
 )
 from logeion.wire.records import Record, build_batch
-from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, FakeCluster
+from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, FakeCluster, FakeLetters
 from tests.harness.skipping_clock import SkippingLoop
 
 A, B = TopicPartition("a", 0), TopicPartition("a", 1)
@@ -182,7 +182,8 @@ async def test_no_commit_passes_a_running_record_or_one_that_has_not_begun():
 @pytest.mark.parametrize("policy", ["skip", "dead-letter:dead"])
 @on_a_fake_clock
 async def test_gaps_and_bad_records_are_committed_with_the_records_before_them(policy):
-    broker, work, letters = Broker(), Work({(0, 0): (held := asyncio.Event())}), mock.AsyncMock()
+    broker, work, letters = Broker(), Work({(0, 0): (held := asyncio.Event())}), FakeLetters()
+    letters.write = mock.AsyncMock()
     for value in (b"1", b"bad", b"2", b"bad"):
         broker.add("-" * 3, value=value, step=10)
     with mock.patch.object(subscriber, "LetterWriter", lambda *_, **__: letters):

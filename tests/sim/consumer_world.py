@@ -56,7 +56,7 @@ from logeion.wire.errors import (
     RebalanceInProgressError,
     UnknownMemberIdError,
 )
-from tests.client.fakes import FakeCluster
+from tests.client.fakes import FakeCluster, FakeLetters
 from tests.harness.skipping_clock import SkippingLoop
 from tests.sim.outputs import SEND_WARNINGS, Outbox, Output, Refused, flush_and_go_on, has_sends
 from tests.sim.world.client_loop import _Future, _Task
@@ -217,7 +217,7 @@ class Network(FakeCluster):
         return answer
 
 
-class DeadLetters:
+class DeadLetters(FakeLetters):
     """Stands for a consumer's ``LetterWriter``."""
 
     def __init__(self, network: Network, _: str) -> None:
@@ -228,8 +228,6 @@ class DeadLetters:
     async def write(self, _: str, where: TopicPartition, fetched: Any, *__: object, **___: object) -> None:
         await asyncio.sleep(self.world.random.uniform(0, 0.6))
         self.world.worked.add((where.partition, fetched.offset))
-
-    async def close(self) -> None: ...
 
 
 def places_of(records: list[Any]) -> list[tuple[int, int]]:

@@ -34,6 +34,7 @@ from logeion.client.handlers import mailboxes
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import FencedLeaderEpochError
 from logeion.wire.records import Record, build_batch
+from tests.client.fakes import FakeLetters
 from tests.sim import consumer_world
 from tests.sim.consumer_world import PARTITIONS, PROTOCOLS, Network, ProgramError, World
 from tests.sim.outputs import Outbox
@@ -98,7 +99,7 @@ class Line(Network):
         return await super()._fetch(request, by_id)
 
 
-class Letters:
+class Letters(FakeLetters):
     """Stands for a consumer's ``LetterWriter``."""
 
     def __init__(self, line: Line, _: str) -> None:
@@ -112,8 +113,6 @@ class Letters:
             raise DeadlineError("no answer")
         self.world.on_letter(self.line.member, self.world.by_value[fetched.value])
         await asyncio.sleep(self.world.random.uniform(0, self.world.latency_s))
-
-    async def close(self) -> None: ...
 
 
 class Member:
