@@ -11,7 +11,7 @@ import logging
 import re
 import traceback
 
-_SUSPECT_WORD = re.compile(r"(?<!\S)[^\s@?=]*+[@?=]\S*")
+_WORD = re.compile(r"\S+")
 _AFTER_SCHEME = re.compile(r"(://|:\\/\\/)")  # JSON may escape the slashes
 _QUERY = re.compile(r"\?|[;#][\w.-]++=")  # JDBC has parameters after ";", and OAuth after "#"
 _AUTHORITY = re.compile(r"[^/?#]*")
@@ -27,11 +27,18 @@ _CLOSING = "'\")]}>,.;:"
 
 def remove_address_secrets(text: str) -> str:
     """The text without the user, password and query of its addresses. Takes linear time."""
-    return _SUSPECT_WORD.sub(_clean_word, text) if "@" in text or "?" in text or "=" in text else text
+    return _WORD.sub(_clean_word, text) if _may_have_secrets(text) else text
+
+
+def _may_have_secrets(text: str) -> bool:
+    """Without a question mark, only an address with a scheme has parameters."""
+    return "@" in text or "?" in text or ("=" in text and ("://" in text or ":\\/" in text))
 
 
 def _clean_word(found: re.Match[str]) -> str:
     word = found[0]
+    if not _may_have_secrets(word):
+        return word
     kept: list[str] = []
     for number, part in enumerate(_AFTER_SCHEME.split(word)):
         if number:

@@ -6,7 +6,6 @@ import asyncio
 import inspect
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from functools import partial
 from typing import Any
 from weakref import WeakSet
 
@@ -202,8 +201,7 @@ class Queue[K, V]:
         if (lock := self._worker.machine.take_job_in_burst(clock.now())) is None:
             return None
         try:
-            # The counter has a mutex, which this thread must not hold when a signal handler waits for the loop.
-            self._worker.queue_call_threadsafe(partial(telemetry.CONSUMED.add, 1, self._group, lock.source.topic))
+            self._worker.counts.taken.append(lock.source.topic)
             self._readers.clear_unknown_schemas()
             return self._decode_job(lock)
         except BaseException as error:

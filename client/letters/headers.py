@@ -7,6 +7,7 @@ In both, the headers that tell the origin follow the record's own, and begin wit
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 import msgspec
@@ -43,26 +44,34 @@ def iter_letter_forms(where: TopicPartition, raw: Record, death: Death) -> Itera
 
     The error's text never costs a letter its copy.
     """
-    is_by_key = raw.key is not None and death.partitions and by_murmur2(raw.key, death.partitions) == where.partition
-    origin = {"topic": where.topic, "partition": where.partition, "offset": raw.offset, "timestamp": raw.timestamp}
-    whole = origin | {
-        "error": death.error[:ERROR_TEXT_MAX],
-        "group": death.group,
-        "exception": death.exception or None,
-        "attempts": death.attempts,
-        "partitioner": "murmur2" if is_by_key else None,
-    }
-    for notes in (whole, origin | {"error": "", "group": death.group}):
-        yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *_encode_notes(notes)])
-    yield Record(headers=_encode_notes(whole | {"omitted": TOO_LARGE}))
-
-
-def _encode_notes(notes: dict[str, object]) -> Headers:
-    return [
-        (CLIENT_PREFIX + name, str(note).encode(errors="backslashreplace"))
-        for name, note in notes.items()
-        if note is not None
+    is_by_key = (
+        raw.key is not None and death.partitions > 0 and by_murmur2(raw.key, death.partitions) == where.partition
+    )
+    origin: Headers = [
+        (CLIENT_PREFIX + "topic", _encode_text(where.topic)),
+        (CLIENT_PREFIX + "partition", b"%d" % where.partition),
+        (CLIENT_PREFIX + "offset", b"%d" % raw.offset),
+        (CLIENT_PREFIX + "timestamp", b"%d" % raw.timestamp),
     ]
+    group, details = _encode_note("group", death.group), _encode_details(death.exception, death.attempts, is_by_key)
+    whole = [*origin, (CLIENT_PREFIX + "error", _encode_text(death.error[:ERROR_TEXT_MAX])), *group, *details]
+    yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *whole])
+    yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *origin, *_encode_note("error", ""), *group])
+    yield Record(headers=[*whole, *_encode_note("omitted", TOO_LARGE)])
+
+
+@lru_cache(maxsize=64)
+def _encode_details(exception: str, attempts: int | None, is_by_key: bool) -> Headers:
+    notes = {"exception": exception or None, "attempts": attempts, "partitioner": "murmur2" if is_by_key else None}
+    return [header for name, note in notes.items() for header in _encode_note(name, note)]
+
+
+def _encode_note(name: str, note: object) -> Headers:
+    return [] if note is None else [(CLIENT_PREFIX + name, _encode_text(str(note)))]
+
+
+def _encode_text(text: str) -> bytes:
+    return text.encode("utf-8", "backslashreplace")
 
 
 def format_place(where: TopicPartition, offset: int) -> str:

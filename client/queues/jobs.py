@@ -254,8 +254,7 @@ class Job[K, V]:
             self._span.end(failure if self._delay_s is None else None)
 
     def _record_metrics(self, outcome: int, took_s: float) -> None:
-        group = self._home.group
-        telemetry.JOBS.add(1, group, self.topic, DONE[outcome] if self._delay_s is None else "postponed")
-        telemetry.HANDLER_TIME.add(took_s, group)
+        label = DONE[outcome] if self._delay_s is None else "postponed"
+        self._home.worker.counts.on_job_ended(self.topic, label, took_s)
         if outcome != ACK_ACCEPT and self._delay_s is None:
-            telemetry.FAILED.add(1, group, self.topic, self._failure or DONE[outcome])
+            telemetry.FAILED.add(1, self._home.group, self.topic, self._failure or DONE[outcome])

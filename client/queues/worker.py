@@ -26,6 +26,7 @@ from ..net.retries import retry_advice
 from ..permissions import name_permission_on_denial
 from . import preparation
 from .hangs import report_hangs
+from .job_counts import JobCounts
 from .locks import Lock
 from .machine import QUIET_S, ROUND_MS, Answer, WorkerMachine
 from .member import ShareMember, log
@@ -89,6 +90,7 @@ class Worker:
         self._outcome_timer: asyncio.TimerHandle | None = None
         self._reports: deque[Callable[[], None]] = deque()  # of the jobs that run, so ``max_jobs`` limits them
         self._reports_due = False  # the loop will take them without a further wake-up
+        self.counts: JobCounts = JobCounts(group)
         self._changed = asyncio.Event()
         self._crash: BaseException | None = None
         self._loop = asyncio.get_running_loop()
@@ -159,6 +161,7 @@ class Worker:
         self._reports_due = False
         for _ in range(len(self._reports)):
             self._reports.popleft()()
+        self.counts.flush()
 
     async def wait_for_confirmation(self, lock: Lock) -> None:
         """Waits until the broker has confirmed an ended job's outcome, or never will."""

@@ -155,7 +155,9 @@ async def test_a_good_record_is_decoded_once_and_a_validators_bug_is_raised_at_i
                 raise ZeroDivisionError
             return super().read(where, raw)
 
-    async with broker_with(each_fifth(1000)).consume(Checked("a", value=int, on_decode_error="dead-letter:d")) as records:
+    async with broker_with(each_fifth(1000)).consume(
+        Checked("a", value=int, on_decode_error="dead-letter:d")
+    ) as records:
         with pytest.raises(ZeroDivisionError):
             async for record in records:
                 got.append(record.value)
