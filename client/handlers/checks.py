@@ -5,10 +5,13 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Callable
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 
 from logeion.wire.errors import ConfigError
 
 from ..errors import ArgumentError, HandlerNotRunError
+
+_UNDONE = (CoroutineType, GeneratorType, AsyncGeneratorType)
 
 
 def check_handler(handler: Callable[..., object], *, may_await: bool, owner: str = "queue") -> None:
@@ -25,7 +28,7 @@ def check_handler(handler: Callable[..., object], *, may_await: bool, owner: str
 
 def check_handler_result(result: object, owner: str = "queue") -> None:
     """Raises ConfigError if the handler has returned its work undone. That job must not be accepted."""
-    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+    if isinstance(result, _UNDONE):
         raise HandlerNotRunError(
             f"the handler has returned {result!r} without running it: a handler must not yield, "
             f"and an async handler needs the {owner} of logeion.aio"

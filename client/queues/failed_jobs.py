@@ -10,6 +10,7 @@ from ..errors import RejectError, RetryLaterError
 # An error holds its handler's frames. A job that fails beyond this number counts as failed, whatever its retry does.
 KEPT_MAX = 1000
 Place = tuple[str, int, int]
+_NOT_WATCHED = contextlib.nullcontext()
 
 
 class FailedJobs:
@@ -23,7 +24,7 @@ class FailedJobs:
 
     def watch_attempt(self, place: Place) -> contextlib.AbstractContextManager[None]:
         """A block around an attempt. It replaces what the job's earlier attempts have shown."""
-        return self._watch_attempt(place) if self._is_kept else contextlib.nullcontext()
+        return self._watch_attempt(place) if self._is_kept else _NOT_WATCHED
 
     @contextlib.contextmanager
     def _watch_attempt(self, place: Place) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""Gathers the metrics of a worker's jobs. Adding each job to the counters would cost a tenth of a short job."""
+"""Gathers the metrics of a worker's jobs. A counter's call for each job would slow short jobs down."""
 
 from __future__ import annotations
 
