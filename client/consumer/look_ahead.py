@@ -5,7 +5,8 @@ docs/design/groups.md#letters-of-undecodable-records has the reasons for the lim
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 from logeion.wire.errors import LogeionError
@@ -27,6 +28,8 @@ STORED_MAX = 10 * LETTERS_MAX
 
 # Undecodable records of one topic, in the order of their hand-out.
 Dead = list[tuple[Position, DecodeError]]
+# The fetched records after an undecodable one.
+Following = Iterable[tuple[Position, list[RawRecord]]]
 # ``LetterWriter.write_together``, for one topic of letters.
 WriteLetters = Callable[[list[DecodeError], list[DecodeError]], Awaitable[None]]
 
@@ -40,21 +43,28 @@ class LookAhead:
         self._stored: dict[object, None] = {}  # the oldest first
         self._looks = 0
         self._reach = 1.0
-        self._stored_at = 0.0
+        self._stored_at = self._look_s = 0.0  # of the last write, and how long the last look has taken
 
     def find_dead_records(
-        self,
-        first: tuple[Position, DecodeError],
-        following: Iterable[tuple[Position, list[RawRecord]]],
-        read: Read,
-        wanted: int,
+        self, first: tuple[Position, DecodeError], following: Following, read: Read, wanted: int
     ) -> Dead:
         """``first`` and the next records that need a letter. The program has asked for ``wanted`` good ones."""
-        dead = [first]
         self._looks += 1
         if self._looks == 1:
-            return dead  # an earlier process may have ended because this letter was refused
-        left, earlier, self.reads = max(wanted, self._adjust_reach()), self.reads, {}
+            return [first]  # an earlier process may have ended because this letter was refused
+        began = clock.now()
+        if self._looks > CAUTIOUS_LOOKS:
+            took_s = max(self._look_s + began - self._stored_at, AHEAD_S / 2)
+            self._reach = max(1.0, min(self._reach * AHEAD_S / took_s, AHEAD_MAX))
+        further = self._iter_dead_records(following, read, max(wanted, int(self._reach)))
+        dead = [first, *islice(further, LETTERS_MAX - 1)]
+        self._look_s = clock.now() - began
+        return dead
+
+    def _iter_dead_records(
+        self, following: Following, read: Read, good_left: int
+    ) -> Iterator[tuple[Position, DecodeError]]:
+        earlier, self.reads = self.reads, {}
         decoded_at: dict[Position, dict[int, Record[Any, Any]]] = {}
         for position, records in following:
             if (decoded := decoded_at.get(position)) is None:
@@ -66,21 +76,12 @@ class LookAhead:
                     decoded[raw.offset] = read_once(tp, raw)
                 except DecodeError as error:
                     if not position.progress.has_skipped(raw.offset) and _identify(tp, raw) not in self._stored:
-                        dead.append((position, error))
-                        if len(dead) == LETTERS_MAX:
-                            return dead
+                        yield position, error
                 except Exception:  # a missing schema or a validator's bug; the hand-out meets it at this record
-                    return dead
+                    return
                 else:
-                    if not (left := left - 1):
-                        return dead
-        return dead
-
-    def _adjust_reach(self) -> int:
-        if self._looks > CAUTIOUS_LOOKS:
-            took_s = max(clock.now() - self._stored_at, AHEAD_S / 2)
-            self._reach = max(1.0, min(self._reach * AHEAD_S / took_s, AHEAD_MAX))
-        return int(self._reach)
+                    if not (good_left := good_left - 1):
+                        return
 
     async def store_letters(self, dead: Dead, write: WriteLetters) -> list[DecodeError]:
         """Returns the errors whose letters it has stored. Raises LogeionError unless the first letter is stored.
