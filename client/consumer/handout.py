@@ -21,7 +21,7 @@ from ..registry.readers import Read, Readers, SchemaNeededError
 from ..topics import DecodeError, Record, Topic, plain_decoders
 from .consumer import Consumer
 from .life import Life
-from .look_ahead import Dead, LookAhead
+from .look_ahead import Dead, LookAhead, read_unless_decoded
 
 # By partition, the offset after the last record that was handed out.
 Ends = dict[TopicPartition, int]
@@ -84,7 +84,7 @@ class Handout[K, V]:
         """Queues records from ``Consumer.getchunks``."""
         is_public = position.tp.topic in self.public
         if not self._chunks:
-            self.ahead.reads.clear()
+            self.ahead.decoded.clear()
         if isinstance(records, Deferred):
             self._chunks.append((position, deque(), is_public, records))
         else:
@@ -176,15 +176,16 @@ class Handout[K, V]:
             tp, progress = position.tp, position.progress
             topic, partition = tp
             read, (decode_key, decode_value) = self._reads[topic], self._decoders[topic]
-            if position in self.ahead.reads:
-                read, decode_value = self.ahead.reads[position], None
+            decoded = self.ahead.decoded.get(position)
             while records and not (position.gone or position.paused):
                 if is_public:
                     record = raw = records.popleft()
                 else:
                     raw = records[0]
                     try:
-                        if decode_value is None or raw.value is None:
+                        if decoded and raw.offset in decoded:
+                            record = decoded.pop(raw.offset)
+                        elif decode_value is None or raw.value is None:
                             record = read(tp, raw)
                         else:
                             key = None if raw.key is None else decode_key(raw.key)
@@ -231,7 +232,7 @@ class Handout[K, V]:
         while (chunk := self._next_ready_chunk(RUN)) is not None:
             position, records, is_public, _ = chunk
             tp = position.tp
-            read = self.ahead.reads.get(position) or self._reads[tp.topic]
+            read = self._read_for(position) if self.ahead.decoded else self._reads[tp.topic]
             try:
                 record: Record[K, V] = records[0] if is_public else read(tp, records[0])
             except (DecodeError, SchemaNeededError) as error:
@@ -243,6 +244,9 @@ class Handout[K, V]:
                 in_use.add(position)
             return record
         return None
+
+    def _read_for(self, position: Position) -> Read:
+        return read_unless_decoded(self.ahead.decoded.get(position), self._reads[position.tp.topic])
 
     def mark_records_finished(self) -> None:
         """Marks all records handed out so far as finished."""
@@ -340,8 +344,7 @@ class Handout[K, V]:
 
     def _fill_batch_from_chunk(self, gathered: Gathered, chunk: Chunk, count: int) -> None:
         position, records, is_public, _ = chunk
-        tp, progress = position.tp, position.progress
-        read = self.ahead.reads.get(position) or self._reads[tp.topic]
+        tp, progress, read = position.tp, position.progress, self._read_for(position)
         fetched: list[Any] = []
         made = fetched if is_public else []
         try:

@@ -39,7 +39,7 @@ class LookAhead:
 
     def __init__(self, group: str) -> None:
         self._group = group
-        self.reads: dict[Position, Read] = {}  # these decode no record a second time
+        self.decoded: dict[Position, dict[int, Record[Any, Any]]] = {}  # by offset, until the hand-out takes them
         self._stored: dict[object, None] = {}  # the oldest first
         self._looks = 0
         self._reach = 1.0
@@ -64,13 +64,10 @@ class LookAhead:
     def _iter_dead_records(
         self, following: Following, read: Read, good_left: int
     ) -> Iterator[tuple[Position, DecodeError]]:
-        earlier, self.reads = self.reads, {}
-        decoded_at: dict[Position, dict[int, Record[Any, Any]]] = {}
+        earlier, self.decoded = self.decoded, {}
         for position, records in following:
-            if (decoded := decoded_at.get(position)) is None:
-                decoded = decoded_at[position] = {}
-                self.reads[position] = _read_unless_decoded(decoded, read)
-            tp, read_once = position.tp, earlier.get(position, read)
+            tp, decoded = position.tp, self.decoded.setdefault(position, {})
+            read_once = read_unless_decoded(earlier.get(position), read)
             for raw in records:
                 try:
                     decoded[raw.offset] = read_once(tp, raw)
@@ -119,5 +116,6 @@ def _identify(tp: TopicPartition, raw: RawRecord) -> object:
     return tp, raw.offset, raw.timestamp, hash((raw.key, raw.value, *raw.headers))
 
 
-def _read_unless_decoded(decoded: dict[int, Record[Any, Any]], read: Read) -> Read:
-    return lambda tp, raw: decoded.pop(raw.offset, None) or read(tp, raw)
+def read_unless_decoded(decoded: dict[int, Record[Any, Any]] | None, read: Read) -> Read:
+    """``read``, which first looks into a partition's part of ``LookAhead.decoded``."""
+    return (lambda tp, raw: decoded.pop(raw.offset, None) or read(tp, raw)) if decoded else read
