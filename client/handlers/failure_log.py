@@ -58,7 +58,7 @@ class FailureLog:
         self._traced: dict[int, float] = {}  # by kind of error, the oldest first
         self._period_began = -math.inf
         self._logged = self._left_out = 0
-        self._last = ""
+        self._last: tuple[str, str | DecodeError] = "", ""
         self._lock = threading.Lock()  # a blocking queue adds in the program's thread
         _logs.add(self)
 
@@ -77,7 +77,8 @@ class FailureLog:
             self._log_entry(text, error, is_new=False)
         else:
             self._left_out += 1
-            self._last = f"{text}: {describe_error(error)}"
+            # These errors come by the thousand, and hold no frames of a handler. So only the last one is described.
+            self._last = text, error if isinstance(error, DecodeError) else describe_error(error)
         for member in members:
             if self._admit_new_kinds(_find_kinds(member)[0], now):
                 self._log_entry(f"{text}, also by", member, is_new=True)
@@ -112,7 +113,9 @@ class FailureLog:
         if now - self._period_began < PERIOD_S:
             return
         if self._left_out:
-            log.log(self._level, "%d more %s. The last: %s", self._left_out, self._what, self._last)
+            (text, error), self._last = self._last, ("", "")
+            last = f"{text}: {error if isinstance(error, str) else describe_error(error)}"
+            log.log(self._level, "%d more %s. The last: %s", self._left_out, self._what, last)
         self._period_began, self._logged, self._left_out = min(now, clock.now()), 0, 0
 
 
