@@ -16,7 +16,7 @@ import base64
 import hashlib
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from itertools import accumulate, pairwise
 from typing import Annotated, Any, NamedTuple
 
@@ -86,6 +86,23 @@ def join_lists(near: FinishedList | None, far: FinishedList | None) -> FinishedL
     if near is None or far is None or (rest := far.between(near.end, far.end)) is None:
         return near or far
     return FinishedList(rest.end, near.unfinished + rest.unfinished, near.epochs + rest.epochs)
+
+
+def add_finished(
+    listed: FinishedList | None, start: int, finished: Mapping[int, int], epochs: Sequence[tuple[int, int]]
+) -> FinishedList | None:
+    """A list from ``start`` on that also has these records, given as leader epochs by offset.
+
+    ``epochs`` are those of the fetched records. A record that a truncation has replaced is left out.
+    """
+    if (last := max(finished, default=-1)) < start:
+        return listed
+    near = listed or FinishedList(start, (), ())
+    end = max(near.end, min(last + 1, near.end + BITS_MAX))  # a compacted topic may have huge gaps
+    far = FinishedList(end, (), tuple(epochs)).between(near.end, end)
+    whole = FinishedList(end, (*near.unfinished, *range(near.end, end)), near.epochs + (far.epochs if far else ()))
+    left = (at for at in whole.unfinished if at not in finished or finished[at] != whole.epoch_at(at))
+    return FinishedList(end, tuple(left), whole.epochs).between(start, end)
 
 
 def count_bits(unfinished: int, offsets: int) -> tuple[int, int]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import takewhile
 
 from .finished_list import FinishedList, join_lists
@@ -19,7 +19,8 @@ class ReadProgress:
     Each stage is one offset: that after its last record, or -1 for none. So a batch costs as much as one record.
     ``committable_offset`` never falls, and never passes an unfinished record.
 
-    Only ``run`` finishes records out of order. Those beyond ``finished`` are in a ``FinishedList``.
+    Only ``run`` finishes records out of order. Those beyond ``finished`` are in a ``FinishedList``, and so
+    are undecodable records whose dead letters were stored early.
 
     A pause keeps the ReadProgress. A seek, a reset or a new assignment makes a new one, so a record that the program
     finishes late does not count for the new position.
@@ -39,6 +40,7 @@ class ReadProgress:
         "gathered",
         "handed",
         "left_behind",
+        "lettered",
         "listed",
         "settled",
         "sought",
@@ -69,6 +71,7 @@ class ReadProgress:
         self.furthest: int = -1  # after the highest of those that has finished out of order
         self.ahead: FinishedList | None = None  # what an earlier ``run`` has finished; it is not handed out again
         self.listed: FinishedList | None = None  # in the group's last commit
+        self.lettered: dict[int, int] = {}  # leader epochs by offset, of records whose letters were stored early
 
     def inherit_committed_offset(self, before: ReadProgress) -> None:
         """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
@@ -115,6 +118,11 @@ class ReadProgress:
             if self.gathered <= self.handed:
                 self._skips.clear()
         self._skips.add(offset)
+
+    def mark_lettered(self, epochs: Mapping[int, int]) -> None:
+        """Notes stored letters of records that the hand-out has not reached, and forgets those that it has passed."""
+        passed = max(self.handed, self._skipped[1])
+        self.lettered = {offset: epoch for offset, epoch in self.lettered.items() if offset >= passed} | dict(epochs)
 
     def has_skipped(self, offset: int) -> bool:
         """Whether this record, which is read a second time, was skipped the first time."""

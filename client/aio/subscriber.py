@@ -158,6 +158,7 @@ class Subscriber[K, V]:
         self._unfinished = Unfinished(self._consumer, self._handout, self._life, commits_itself=is_manual)
         if self.member is not None:
             self.member.commits.sends = self._unfinished
+            self._handout.ahead.commits_list_letters = not is_manual
         is_lookup = self._until_end and self._group is None
         self._loop_stop = LoopStop(self._handout, self._life, self.closing, is_lookup=is_lookup)
         telemetry.LAG.add_source(self._lag_samples)
@@ -728,6 +729,7 @@ class Subscriber[K, V]:
         if self.commits_current:
             self.finish()
         if self.member is not None:
+            self._handout.ahead.commits_list_letters = True
             await self.member.commit_finished_records(is_step=self.commits_current)
 
     async def commit_to(self, ends: Ends | None) -> None:
@@ -743,6 +745,7 @@ class Subscriber[K, V]:
                 limits[tp] = end
             elif self.commits_current:
                 position.progress.mark_finished(handed)
+        self._handout.ahead.commits_list_letters = True
         await self.member.commit_finished_records(limits, is_step=self.commits_current)
 
     async def committed(self) -> dict[TopicPartition, int]:

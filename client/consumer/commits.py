@@ -27,7 +27,7 @@ from logeion.wire.fields import ZERO_UUID
 
 from .. import clock
 from ..errors import DeadlineError, error_from_code
-from ..finished_list import NAME, FinishedList, Subject, format_list, join_lists
+from ..finished_list import NAME, FinishedList, Subject, add_finished, format_list, join_lists
 from ..net.cluster import Cluster
 from ..net.retries import backoff_s
 from ..permissions import add_missing_permission
@@ -238,7 +238,7 @@ class MemberCommits:
         return bool(self._find_news(None, None))
 
     def _find_news(self, ends: _Ends | None, list_ends: _Ends | None) -> dict[Position, _News]:
-        """The offsets and lists that the group lacks. A list gains no record from ``list_ends`` on."""
+        """The offsets and lists that the group lacks. From ``list_ends`` on, a list gains only dead letters."""
         moved, known, found = self.uncommitted_offsets(ends), self._cluster.metadata, {}
         for at in self._consumer.positions:
             progress = at.progress
@@ -248,6 +248,7 @@ class MemberCommits:
                 if listed is not None and list_ends and at.tp in list_ends:
                     listed = join_lists(listed.between(offset, list_ends[at.tp]), progress.listed)
                     listed = listed and listed.between(offset, listed.end)
+                listed = add_finished(listed, offset, progress.lettered, at.epochs)
             if at in moved:
                 found[at] = offset, listed
             elif listed not in (None, progress.listed) and known.topic_still_has_id(at.tp.topic, at.topic_id):

@@ -21,8 +21,8 @@ from ..topics import DecodeError, Record
 LETTERS_MAX = 1000
 # A look passes about as many good records as the program takes in this time, and at most so many.
 AHEAD_S, AHEAD_MAX = 0.1, 8000
-# So many looks pass no record that the program has not asked for. A few bad records then cause no early letter.
-CAUTIOUS_LOOKS = 8
+# A look reaches at most so many times as far as the one before.
+GROWTH_MAX = 16
 # How many stored letters are remembered. Those of a lost partition are never taken out.
 STORED_MAX = 10 * LETTERS_MAX
 
@@ -41,7 +41,8 @@ class LookAhead:
         self._group = group
         self.decoded: dict[Position, dict[int, Record[Any, Any]]] = {}  # by offset, until the hand-out takes them
         self._stored: dict[object, None] = {}  # the oldest first
-        self._looks = 0
+        self.commits_list_letters: bool = False  # else a look passes only the records that the program has asked for
+        self._has_looked = False
         self._reach = 1.0
         self._stored_at = self._look_s = 0.0  # of the last write, and how long the last look has taken
 
@@ -49,12 +50,12 @@ class LookAhead:
         self, first: tuple[Position, DecodeError], following: Following, read: Read, wanted: int
     ) -> Dead:
         """``first`` and the next records that need a letter. The program has asked for ``wanted`` good ones."""
-        self._looks += 1
-        if self._looks == 1:
+        if not self._has_looked:
+            self._has_looked = True
             return [first]  # an earlier process may have ended because this letter was refused
         began = clock.now()
-        if self._looks > CAUTIOUS_LOOKS:
-            took_s = max(self._look_s + began - self._stored_at, AHEAD_S / 2)
+        if self.commits_list_letters:
+            took_s = max(self._look_s + began - self._stored_at, AHEAD_S / GROWTH_MAX)
             self._reach = max(1.0, min(self._reach * AHEAD_S / took_s, AHEAD_MAX))
         further = self._iter_dead_records(following, read, max(wanted, int(self._reach)))
         dead = [first, *islice(further, LETTERS_MAX - 1)]
@@ -86,19 +87,25 @@ class LookAhead:
         A later letter that fails is tried again when the hand-out has reached its record.
         """
         first, stored = dead[0][1], list[DecodeError]()
-        errors = [first, *(error for position, error in dead[1:] if not position.gone)]
+        early = {error: position for position, error in dead[1:] if not position.gone}
         del dead[1:]  # after a failure the first letter goes alone
         try:
             if _identify(first.where, first.raw) not in self._stored:  # by a call that was cancelled
-                await write(errors, stored)
+                await write([first, *early], stored)
         except LogeionError:
             if first not in stored:
                 raise
         finally:
-            self._remember_letters(stored)
+            self._remember_letters(stored, early)
         return stored
 
-    def _remember_letters(self, stored: list[DecodeError]) -> None:
+    def _remember_letters(self, stored: list[DecodeError], early: dict[DecodeError, Position]) -> None:
+        epochs: dict[Position, dict[int, int]] = {}
+        for error in filter(early.__contains__, stored):
+            position, offset = early[error], error.raw.offset
+            epochs.setdefault(position, {})[offset] = position.epoch_before(offset + 1)
+        for position, by_offset in epochs.items():
+            position.progress.mark_lettered(by_offset)
         if stored:
             telemetry.DEAD_LETTERS.add(len(stored), self._group, stored[0].where.topic)
         self._stored |= {_identify(error.where, error.raw): None for error in stored}

@@ -10,7 +10,16 @@ import msgspec
 import pytest
 
 from logeion.client import finished_list
-from logeion.client.finished_list import PREFIX, FinishedList, Subject, count_bits, format_list, join_lists, parse_list
+from logeion.client.finished_list import (
+    PREFIX,
+    FinishedList,
+    Subject,
+    add_finished,
+    count_bits,
+    format_list,
+    join_lists,
+    parse_list,
+)
 from logeion.client.handlers.mailboxes import PROBE_SHARE, STEP_RECORDS, WINDOW_BITS
 from logeion.client.positions import EPOCHS_MAX
 
@@ -92,6 +101,14 @@ def test_parts_and_joins_of_lists_claim_exactly_what_their_sources_do(seed):
         assert skipped(near.between(start, end), range(70), source.epoch_at) == claimed[0] & set(range(start, end))
         beyond = {offset for offset in claimed[1] if offset >= near.end}
         assert skipped(join_lists(near, far), range(70), source.epoch_at) == claimed[0] | beyond
+
+
+def test_a_list_gains_only_records_whose_epoch_is_the_same_and_skips_no_huge_gap():
+    near, epochs = FinishedList(14, (10, 12), ((10, 1),)), [(0, 1), (16, 2)]
+    finished = {9: 1, 12: 1, 15: 1, 17: 1, 18: 2, 10**12: 2}
+    assert add_finished(near, 10, finished, epochs) == FinishedList(19, (10, 14, 16, 17), ((10, 1), (16, 2)))
+    assert add_finished(None, 16, finished, epochs) == FinishedList(19, (16, 17), ((16, 2),))
+    assert add_finished(near, 10, {}, epochs) == near and add_finished(None, 16, {17: 1}, epochs) is None
 
 
 def damage(draw, text):

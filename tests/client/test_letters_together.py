@@ -15,7 +15,6 @@ import pytest
 
 import logeion
 from logeion.client.aio import subscriber
-from logeion.client.consumer.look_ahead import CAUTIOUS_LOOKS
 from logeion.client.errors import DeadlineError
 from logeion.client.letters.headers import parse_origin
 from logeion.client.topics import Topic
@@ -175,15 +174,15 @@ async def test_a_refused_letter_is_raised_after_the_records_before_it_and_stops_
     assert (last, broker.committed[A], letters.stored[-1]) == (903, 904, (0, 899))
 
 
-@pytest.mark.parametrize(("count", "work_s"), [(5 * CAUTIOUS_LOOKS, 0), (500, 0.05)])
+@pytest.mark.parametrize(("commits", "work_s"), [(False, 0), (True, 0.05)])
 @on_a_fake_clock
-async def test_a_short_or_slow_loop_writes_no_letter_of_a_record_that_it_has_not_reached(count, work_s, letters):
-    async with broker_with(each_fifth(1000)).consume(LETTERED) as records:
+async def test_a_slow_loop_or_one_without_commits_writes_no_early_letter(commits, work_s, letters):
+    async with broker_with(each_fifth(1000)).consume(LETTERED, enable_auto_commit=commits) as records:
         async for record in records:
             await pass_time(work_s)
-            if record.value == count:
+            if record.value == 500:
                 break
-    assert len(letters.stored) == count // 5
+    assert len(letters.stored) == 100
 
 
 @on_a_fake_clock
@@ -199,6 +198,33 @@ async def test_an_early_letter_outlasts_a_seek_but_does_not_count_for_another_re
         await records.seek(A, 750)
         await read_up_to(records, 760)
     assert letters.stored.count((0, 754)) == 2
+
+
+@pytest.mark.parametrize("way", ["loop", "batches", "run", "own commits"])
+@on_a_fake_clock
+async def test_the_next_member_repeats_no_early_letter_and_misses_no_record(way, letters):
+    broker, got = broker_with([*each_fifth(6000), False]), set()
+
+    def handle(record):
+        got.add(record.value)
+        if record.value == last:
+            records.stop()
+
+    for last in (700, 705, 3000, 6000):
+        async with broker.consume(LETTERED, enable_auto_commit=way != "own commits") as records:
+            if way == "run":
+                await records.run(handle, concurrency=1)
+            elif way == "loop":
+                async for record in records:
+                    got.add(record.value)
+                    if record.value == last:
+                        break
+            while last not in got:
+                got.update(record.value for record in (await records.batch(20)))
+                await records.commit()
+        assert last != 700 or letters.stored[-1][1] > 800
+    assert letters.stored == [(0, offset) for offset in range(4, 6000, 5)]
+    assert got == {offset for offset in range(6001) if offset % 5 != 4}
 
 
 def read_letters(client, topic):
