@@ -5,7 +5,9 @@ docs/design/groups.md#letters-of-undecodable-records has the reasons for the lim
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+import asyncio
+import contextlib
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -16,6 +18,7 @@ from .. import clock, telemetry
 from ..positions import Position, TopicPartition
 from ..registry.readers import Read
 from ..topics import DecodeError, Record
+from .tasks import cancel_and_wait, start_unlogged_task
 
 # The most letters of one write.
 LETTERS_MAX = 1000
@@ -23,6 +26,8 @@ LETTERS_MAX = 1000
 AHEAD_S, AHEAD_MAX = 0.1, 8000
 # A look reaches at most so many times as far as the one before.
 GROWTH_MAX = 16
+# A stop waits this long for the write that is under way, so that the last commit lists its letters.
+LAST_WRITE_S = 1.0
 # How many stored letters are remembered. Those of a lost partition are never taken out.
 STORED_MAX = 10 * LETTERS_MAX
 
@@ -31,7 +36,7 @@ Dead = list[tuple[Position, DecodeError]]
 # The fetched records after an undecodable one.
 Following = Iterable[tuple[Position, list[RawRecord]]]
 # ``LetterWriter.write_together``, for one topic of letters.
-WriteLetters = Callable[[list[DecodeError], list[DecodeError]], Awaitable[None]]
+WriteLetters = Callable[[list[DecodeError], list[DecodeError]], Coroutine[Any, Any, None]]
 
 
 class LookAhead:
@@ -87,22 +92,29 @@ class LookAhead:
         A later letter that fails is tried again when the hand-out has reached its record.
         """
         first, stored = dead[0][1], list[DecodeError]()
-        early = {error: position for position, error in dead[1:] if not position.gone}
+        positions = {error: position for position, error in dead if error is first or not position.gone}
         del dead[1:]  # after a failure the first letter goes alone
+        if _identify(first.where, first.raw) in self._stored:  # by a call that was cancelled
+            return stored
+        writing = start_unlogged_task(write([*positions], stored))
         try:
-            if _identify(first.where, first.raw) not in self._stored:  # by a call that was cancelled
-                await write([first, *early], stored)
-        except LogeionError:
-            if first not in stored:
-                raise
+            await asyncio.wait([writing])
+        except asyncio.CancelledError:
+            with contextlib.suppress(TimeoutError):
+                async with clock.timeout(LAST_WRITE_S):
+                    await asyncio.wait([writing])
+            raise
         finally:
-            self._remember_letters(stored, early)
+            await cancel_and_wait(writing)
+            self._remember_letters(stored, positions)
+        if (error := writing.exception()) and not (isinstance(error, LogeionError) and first in stored):
+            raise error
         return stored
 
-    def _remember_letters(self, stored: list[DecodeError], early: dict[DecodeError, Position]) -> None:
+    def _remember_letters(self, stored: list[DecodeError], positions: dict[DecodeError, Position]) -> None:
         epochs: dict[Position, dict[int, int]] = {}
-        for error in filter(early.__contains__, stored):
-            position, offset = early[error], error.raw.offset
+        for error in stored:
+            position, offset = positions[error], error.raw.offset
             epochs.setdefault(position, {})[offset] = position.epoch_before(offset + 1)
         for position, by_offset in epochs.items():
             position.progress.mark_lettered(by_offset)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
 import os
@@ -225,6 +226,31 @@ async def test_the_next_member_repeats_no_early_letter_and_misses_no_record(way,
         assert last != 700 or letters.stored[-1][1] > 800
     assert letters.stored == [(0, offset) for offset in range(4, 6000, 5)]
     assert got == {offset for offset in range(6001) if offset % 5 != 4}
+
+
+@pytest.mark.parametrize("way", ["close", "stop"])
+@on_a_fake_clock
+async def test_a_stop_during_a_write_repeats_none_of_its_letters(way, letters):
+    broker, write = broker_with(each_fifth(1000)), letters.write_together
+
+    async def write_and_answer_late(topic, undecodable, stored, **options):
+        await write(topic, undecodable, acknowledged := [], **options)
+        if letters.writes == 2:
+            is_written.set()
+            await pass_time(0.1)
+        stored += acknowledged
+
+    letters.write_together, is_written = write_and_answer_late, asyncio.Event()
+    async with broker.consume(LETTERED) as records:
+        reading = asyncio.create_task(records.run(id, concurrency=1) if way == "stop" else records.batch(1000, 10))
+        await is_written.wait()
+        if way == "stop":
+            records.stop()
+            await reading
+    await asyncio.gather(reading, return_exceptions=True)
+    async with broker.consume(LETTERED, until="end") as records:
+        await records.run(id, concurrency=1)
+    assert letters.stored == [(0, offset) for offset in range(4, 1000, 5)]
 
 
 def read_letters(client, topic):
