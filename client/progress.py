@@ -20,7 +20,7 @@ class ReadProgress:
     ``committable_offset`` never falls, and never passes an unfinished record.
 
     Only ``run`` finishes records out of order. Those beyond ``finished`` are in a ``FinishedList``, and so
-    are undecodable records whose dead letters were stored early.
+    are undecodable records whose dead letters are stored.
 
     A pause keeps the ReadProgress. A seek, a reset or a new assignment makes a new one, so a record that the program
     finishes late does not count for the new position.
@@ -71,7 +71,7 @@ class ReadProgress:
         self.furthest: int = -1  # after the highest of those that has finished out of order
         self.ahead: FinishedList | None = None  # what an earlier ``run`` has finished; it is not handed out again
         self.listed: FinishedList | None = None  # in the group's last commit
-        self.lettered: dict[int, int] = {}  # leader epochs by offset, of records whose letters were stored early
+        self.lettered: dict[int, int] = {}  # leader epochs by offset, of records whose letters are stored
 
     def inherit_committed_offset(self, before: ReadProgress) -> None:
         """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
@@ -120,8 +120,8 @@ class ReadProgress:
         self._skips.add(offset)
 
     def mark_lettered(self, epochs: Mapping[int, int]) -> None:
-        """Notes stored letters of records that the hand-out has not reached, and forgets those that it has passed."""
-        passed = max(self.handed, self._skipped[1])
+        """Notes stored letters, and forgets those that a commit's offset, or the list of ``run``, covers anyway."""
+        passed = self.committable_offset if self.unfinished is None else self._skipped[1]
         self.lettered = {offset: epoch for offset, epoch in self.lettered.items() if offset >= passed} | dict(epochs)
 
     def has_skipped(self, offset: int) -> bool:
