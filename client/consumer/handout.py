@@ -183,8 +183,11 @@ class Handout[K, V]:
                 else:
                     raw = records[0]
                     try:
-                        if decoded and raw.offset in decoded:
-                            record = decoded.pop(raw.offset)
+                        if decoded and (found := decoded.pop(raw.offset, None)) is not None:
+                            if not isinstance(found, Record):
+                                decoded[raw.offset] = found
+                                break
+                            record = found
                         elif decode_value is None or raw.value is None:
                             record = read(tp, raw)
                         else:
@@ -285,7 +288,8 @@ class Handout[K, V]:
     def wait_for_letter(self, position: Position, error: DecodeError, wanted: int) -> None:
         """Stops the hand-out until the letter of the next record, which has this error, is stored."""
         following = self._iter_following_records(topic := position.tp.topic)
-        self.dead = self.ahead.find_dead_records((position, error), following, self._reads[topic], wanted)
+        read, decoders = self._reads[topic], self._decoders[topic]
+        self.dead = self.ahead.find_dead_records((position, error), following, read, decoders, wanted)
 
     def _iter_following_records(self, topic: str) -> Iterator[tuple[Position, list[Any]]]:
         """The records after the next one, a few at a time, as far as they are of this topic and can be read."""

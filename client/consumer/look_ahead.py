@@ -33,6 +33,10 @@ STORED_MAX = 10 * LETTERS_MAX
 
 # Undecodable records of one topic, in the order of their hand-out.
 Dead = list[tuple[Position, DecodeError]]
+# By offset, what a look has made of a partition's records.
+Decoded = dict[int, Record[Any, Any] | DecodeError]
+# What ``plain_decoders`` returns.
+Decoders = tuple[Any, Any]
 # The fetched records after an undecodable one.
 Following = Iterable[tuple[Position, list[RawRecord]]]
 # ``LetterWriter.write_together``, for one topic of letters.
@@ -40,11 +44,11 @@ WriteLetters = Callable[[list[DecodeError], list[DecodeError]], Coroutine[Any, A
 
 
 class LookAhead:
-    """Remembers the good records that it has decoded, and the bad ones whose letters are stored."""
+    """Remembers what it has decoded, and the records whose letters are stored."""
 
     def __init__(self, group: str) -> None:
         self._group = group
-        self.decoded: dict[Position, dict[int, Record[Any, Any]]] = {}  # by offset, until the hand-out takes them
+        self.decoded: dict[Position, Decoded] = {}  # until the hand-out takes them
         self._stored: dict[object, None] = {}  # the oldest first
         self.commits_list_letters: bool = False  # else a look passes only the records that the program has asked for
         self._has_looked = False
@@ -52,7 +56,7 @@ class LookAhead:
         self._stored_at = self._look_s = 0.0  # of the last write, and how long the last look has taken
 
     def find_dead_records(
-        self, first: tuple[Position, DecodeError], following: Following, read: Read, wanted: int
+        self, first: tuple[Position, DecodeError], following: Following, read: Read, decoders: Decoders, wanted: int
     ) -> Dead:
         """``first`` and the next records that need a letter. The program has asked for ``wanted`` good ones."""
         if not self._has_looked:
@@ -62,23 +66,35 @@ class LookAhead:
         if self.commits_list_letters:
             took_s = max(self._look_s + began - self._stored_at, AHEAD_S / GROWTH_MAX)
             self._reach = max(1.0, min(self._reach * AHEAD_S / took_s, AHEAD_MAX))
-        further = self._iter_dead_records(following, read, max(wanted, int(self._reach)))
+        further = self._iter_dead_records(following, read, decoders, max(wanted, int(self._reach)))
         dead = [first, *islice(further, LETTERS_MAX - 1)]
         self._look_s = clock.now() - began
         return dead
 
     def _iter_dead_records(
-        self, following: Following, read: Read, good_left: int
+        self, following: Following, read: Read, decoders: Decoders, good_left: int
     ) -> Iterator[tuple[Position, DecodeError]]:
-        earlier, self.decoded = self.decoded, {}
+        self.decoded = {position: found for position, found in self.decoded.items() if found and not position.gone}
+        decode_key, decode_value = decoders
         for position, records in following:
-            tp, decoded = position.tp, self.decoded.setdefault(position, {})
-            read_once = read_unless_decoded(earlier.get(position), read)
+            (topic, partition), decoded = position.tp, self.decoded.setdefault(position, {})
             for raw in records:
                 try:
-                    decoded[raw.offset] = read_once(tp, raw)
+                    if (offset := raw.offset) in decoded:
+                        if isinstance(earlier := decoded[offset], DecodeError):
+                            raise earlier
+                    elif decode_value is None or raw.value is None:
+                        decoded[offset] = read(position.tp, raw)
+                    else:
+                        try:
+                            key = None if raw.key is None else decode_key(raw.key)
+                            value = decode_value(raw.value)
+                            decoded[offset] = Record(topic, partition, offset, raw.timestamp, key, value, raw.headers)
+                        except ValueError:
+                            decoded[offset] = read(position.tp, raw)
                 except DecodeError as error:
-                    if not position.progress.has_skipped(raw.offset) and _identify(tp, raw) not in self._stored:
+                    decoded[offset] = error
+                    if not position.progress.has_skipped(offset) and _identify(position.tp, raw) not in self._stored:
                         yield position, error
                 except Exception:  # a missing schema or a validator's bug; the hand-out meets it at this record
                     return
@@ -135,6 +151,14 @@ def _identify(tp: TopicPartition, raw: RawRecord) -> object:
     return tp, raw.offset, raw.timestamp, hash((raw.key, raw.value, *raw.headers))
 
 
-def read_unless_decoded(decoded: dict[int, Record[Any, Any]] | None, read: Read) -> Read:
+def read_unless_decoded(decoded: Decoded | None, read: Read) -> Read:
     """``read``, which first looks into a partition's part of ``LookAhead.decoded``."""
-    return (lambda tp, raw: decoded.pop(raw.offset, None) or read(tp, raw)) if decoded else read
+    if not decoded:
+        return read
+
+    def read_once(tp: TopicPartition, raw: RawRecord) -> Record[Any, Any]:
+        if isinstance(found := decoded.pop(raw.offset, None) or read(tp, raw), DecodeError):
+            raise found
+        return found
+
+    return read_once
