@@ -23,7 +23,7 @@ from tests.client.fakes import FakeLetters
 from tests.client.test_run_rules import A, Broker, on_a_fake_clock, pass_time
 
 LETTERED = Topic("a", value=int, on_decode_error="dead-letter:dead")
-# Kills itself while its fourteenth write of letters waits. Automatic commits go on meanwhile.
+# Kills itself while its fourth write of letters waits. Automatic commits go on meanwhile.
 KILLED = """
 import asyncio, itertools, os, sys, logeion, logeion.aio
 from logeion.client.letters.writer import LetterWriter
@@ -32,7 +32,7 @@ bootstrap, name, way = sys.argv[1:]
 write, writes = LetterWriter.write_together, itertools.count(1)
 
 async def write_or_die(*arguments, **options):
-    if next(writes) == 14:
+    if next(writes) == 4:
         await asyncio.sleep(0.1)
         os.kill(os.getpid(), 9)
     await write(*arguments, **options)
