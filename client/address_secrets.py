@@ -31,7 +31,8 @@ def remove_address_secrets(text: str) -> str:
 
 
 def _may_have_secrets(text: str) -> bool:
-    return "@" in text or "?" in text or "=" in text
+    """Without a question mark, only an address with a scheme has parameters."""
+    return "@" in text or "?" in text or ("=" in text and ("://" in text or ":\\/" in text))
 
 
 def _clean_word(found: re.Match[str]) -> str:

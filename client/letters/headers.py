@@ -7,7 +7,10 @@ In both, the headers that tell the origin follow the record's own, and begin wit
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import NamedTuple
+
+import msgspec
 
 from logeion.wire.letter_topics import CLIENT_PREFIX, QUEUE_PREFIX
 from logeion.wire.records import Record
@@ -19,6 +22,11 @@ Headers = list[tuple[str, bytes | None]]
 
 ERROR_TEXT_MAX = 1000
 TOO_LARGE = "The record is too large for this topic."
+# By the first header of an origin: its prefix, and the names of its partition, offset and group.
+_NAMES_BY_FIRST = {
+    prefix + "topic": (prefix, prefix + "partition", prefix + "offset", prefix + "group")
+    for prefix in (CLIENT_PREFIX, QUEUE_PREFIX)
+}
 
 
 class Death(NamedTuple):
@@ -36,26 +44,34 @@ def iter_letter_forms(where: TopicPartition, raw: Record, death: Death) -> Itera
 
     The error's text never costs a letter its copy.
     """
-    is_by_key = raw.key is not None and death.partitions and by_murmur2(raw.key, death.partitions) == where.partition
-    origin = {"topic": where.topic, "partition": where.partition, "offset": raw.offset, "timestamp": raw.timestamp}
-    whole = origin | {
-        "error": death.error[:ERROR_TEXT_MAX],
-        "group": death.group,
-        "exception": death.exception or None,
-        "attempts": death.attempts,
-        "partitioner": "murmur2" if is_by_key else None,
-    }
-    for notes in (whole, origin | {"error": "", "group": death.group}):
-        yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *_encode_notes(notes)])
-    yield Record(headers=_encode_notes(whole | {"omitted": TOO_LARGE}))
-
-
-def _encode_notes(notes: dict[str, object]) -> Headers:
-    return [
-        (CLIENT_PREFIX + name, str(note).encode(errors="backslashreplace"))
-        for name, note in notes.items()
-        if note is not None
+    is_by_key = (
+        raw.key is not None and death.partitions > 0 and by_murmur2(raw.key, death.partitions) == where.partition
+    )
+    origin: Headers = [
+        (CLIENT_PREFIX + "topic", _encode_text(where.topic)),
+        (CLIENT_PREFIX + "partition", b"%d" % where.partition),
+        (CLIENT_PREFIX + "offset", b"%d" % raw.offset),
+        (CLIENT_PREFIX + "timestamp", b"%d" % raw.timestamp),
     ]
+    group, details = _encode_note("group", death.group), _encode_details(death.exception, death.attempts, is_by_key)
+    whole = [*origin, (CLIENT_PREFIX + "error", _encode_text(death.error[:ERROR_TEXT_MAX])), *group, *details]
+    yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *whole])
+    yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *origin, *_encode_note("error", ""), *group])
+    yield Record(headers=[*whole, *_encode_note("omitted", TOO_LARGE)])
+
+
+@lru_cache(maxsize=64)
+def _encode_details(exception: str, attempts: int | None, is_by_key: bool) -> Headers:
+    notes = {"exception": exception or None, "attempts": attempts, "partitioner": "murmur2" if is_by_key else None}
+    return [header for name, note in notes.items() for header in _encode_note(name, note)]
+
+
+def _encode_note(name: str, note: object) -> Headers:
+    return [] if note is None else [(CLIENT_PREFIX + name, _encode_text(str(note)))]
+
+
+def _encode_text(text: str) -> bytes:
+    return text.encode("utf-8", "backslashreplace")
 
 
 def format_place(where: TopicPartition, offset: int) -> str:
@@ -63,8 +79,8 @@ def format_place(where: TopicPartition, offset: int) -> str:
     return f"{where.topic}[{where.partition}] offset {offset}: "
 
 
-class Origin(NamedTuple):
-    """What the headers of a dead letter tell. ``notes`` has them without their prefix, and ``own`` has the record's.
+class Origin(msgspec.Struct, frozen=True):
+    """What the headers of a dead letter tell. ``told`` has them by name, and ``own`` has the record's.
 
     ``group`` is None if a client without a group wrote the letter, or one of Logeion 0.5.0 or before.
     ``offset`` is negative if a processor's timer or window has failed. Such a letter has no record.
@@ -73,9 +89,20 @@ class Origin(NamedTuple):
     place: TopicPartition
     offset: int
     group: str | None
-    is_of_queue: bool
-    notes: dict[str, bytes]
+    prefix: str
+    told: dict[str, bytes | None]
     own: Headers
+
+    @property
+    def is_of_queue(self) -> bool:
+        """Whether a broker has written the letter."""
+        return self.prefix == QUEUE_PREFIX
+
+    @property
+    def notes(self) -> dict[str, bytes]:
+        """The letter's headers without their prefix."""
+        prefix = self.prefix
+        return {name.removeprefix(prefix): note or b"" for name, note in self.told.items() if name.startswith(prefix)}
 
     @property
     def home_partition(self) -> int | None:
@@ -83,25 +110,26 @@ class Origin(NamedTuple):
 
         So the record follows its key if the topic has grown, or if a person has corrected the key.
         """
-        return None if self.notes.get("partitioner") == b"murmur2" else self.place.partition
+        return None if self.told.get(self.prefix + "partitioner") == b"murmur2" else self.place.partition
 
 
 def parse_origin(headers: Sequence[tuple[str, bytes | None]]) -> Origin | None:
     """None if these are not the headers of a dead letter. If a record has died twice, the last set counts."""
-    firsts = (CLIENT_PREFIX + "topic", QUEUE_PREFIX + "topic")
-    start = max((at for at, (name, _) in enumerate(headers) if name in firsts), default=None)
-    if start is None:
+    for start in range(len(headers) - 1, -1, -1):
+        if (topic_name := headers[start][0]) in _NAMES_BY_FIRST:
+            break
+    else:
         return None
-    prefix = headers[start][0].removesuffix("topic")
-    notes = {name.removeprefix(prefix): note or b"" for name, note in headers[start:] if name.startswith(prefix)}
-    if prefix == QUEUE_PREFIX and "group" not in notes:  # KIP-1191 does not fix the order
-        notes = {name.removeprefix(prefix): note or b"" for name, note in headers if name.startswith(prefix)}
+    prefix, partition_name, offset_name, group_name = _NAMES_BY_FIRST[topic_name]
+    told = dict(headers[start:])
+    if (is_of_queue := prefix == QUEUE_PREFIX) and group_name not in told:  # KIP-1191 does not fix the order
+        told = dict(headers)
     try:
-        place, offset = TopicPartition(notes["topic"].decode(), int(notes["partition"])), int(notes["offset"])
-        group = notes["group"].decode() if "group" in notes or prefix == QUEUE_PREFIX else None
+        place = TopicPartition((told[topic_name] or b"").decode(), int(told[partition_name] or b""))
+        offset = int(told[offset_name] or b"")
+        group = (told[group_name] or b"").decode() if is_of_queue or group_name in told else None
     except KeyError, ValueError:
         return None
     # A tracer may add a header after those of a client's letter.
-    before = headers if prefix == QUEUE_PREFIX else headers[:start]
-    own = [header for header in before if not header[0].startswith(prefix)]
-    return Origin(place, offset, group, prefix == QUEUE_PREFIX, notes, own) if place.partition >= 0 else None
+    own = [header for header in (headers if is_of_queue else headers[:start]) if not header[0].startswith(prefix)]
+    return Origin(place, offset, group, prefix, told, own) if place.partition >= 0 else None
