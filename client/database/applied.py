@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from ..positions import TopicPartition
 from .outbox import HEADER
-from .sql import Sql, hash_parts, placeholders
+from .sql import PARAMETERS_MAX, Sql, format_array, hash_parts
 
 EVENT = re.compile(rb"([0-9a-f]{32}):(\d{1,18}):(.*)")
+COLUMNS = "event_id, reader, record_offset, deadline_ms"
 
 
 class Event(NamedTuple):
-    """A record that a relay has published. Its id is different for each group."""
+    """A record that a relay has published, as a row. Its id is different for each group."""
 
     id: str
+    reader: str
     offset: int
     deadline_ms: int
 
@@ -32,17 +35,7 @@ class Applied:
         found = EVENT.fullmatch(dict(headers).get(HEADER) or b"")
         if found is None or found[3] != self._topic:  # a program may have copied the headers
             return None
-        return Event(hash_parts(self._group, found[1]), offset, int(found[2]))
-
-    def add_if_new(self, event: Event) -> bool:
-        """Remembers the event. Returns False if it is a repeat."""
-        self._sql.insert_or_lock(
-            "logeion_applied", "event_id",
-            event_id=event.id, reader=self._reader, record_offset=event.offset, deadline_ms=event.deadline_ms,
-        )  # fmt: skip
-        # The first copy is also applied after an operator has set the stored offset back.
-        first = self._sql.execute("SELECT reader, record_offset FROM logeion_applied WHERE event_id = ?", event.id)
-        return first == [(self._reader, event.offset)]
+        return Event(hash_parts(self._group, found[1]), self._reader, offset, int(found[2]))
 
     def delete_expired(self, published_ms: int, limit: int) -> None:
         """Deletes events whose deadline had passed when a relay published a record. No repeat of them follows it."""
@@ -53,14 +46,43 @@ class Applied:
 
     def newest_event(self) -> Event | None:
         """The event with the latest deadline."""
-        select = "SELECT event_id, record_offset, deadline_ms FROM logeion_applied WHERE reader = ?"
+        select = f"SELECT {COLUMNS} FROM logeion_applied WHERE reader = ?"
         rows = self._sql.execute(f"{select} ORDER BY deadline_ms DESC LIMIT 1", self._reader)
         return Event(*rows[0]) if rows else None
 
     def unapplied_events(self, events: list[Event]) -> list[Event]:
         """Those of the events that the table does not have."""
-        ids = ["", *(event.id for event in events)]
-        known = set(
-            self._sql.execute(f"SELECT event_id FROM logeion_applied WHERE event_id IN ({placeholders(ids)})", *ids)
-        )
+        select = "SELECT event_id FROM logeion_applied WHERE"
+        known = set(self._sql.execute_for_event_ids(select, [event.id for event in events]))
         return [event for event in events if (event.id,) not in known]
+
+
+def note_events(sql: Sql, events: Collection[Event]) -> set[Event]:
+    """Gives each event a locked row. Returns those that are no repeats.
+
+    A row names the first copy of its event. That copy is also applied after an operator has set the stored offset back.
+    """
+    firsts: dict[str, Event] = {}
+    for event in events:
+        firsts.setdefault(event.id, event)
+    places = set(_insert_or_lock_rows(sql, firsts.values())) if firsts else set()
+    return {event for event in events if (event.id, event.reader, event.offset) in places}
+
+
+def forget_events(sql: Sql, events: Iterable[Event]) -> None:
+    """Deletes the rows of these events."""
+    sql.delete_by_event_ids("logeion_applied", [event.id for event in events])
+
+
+def _insert_or_lock_rows(sql: Sql, events: Collection[Event]) -> list[tuple[object, ...]]:
+    """Returns each event's (id, reader, offset) as the table has them now. The ids must differ."""
+    insert, or_lock = f"INSERT INTO logeion_applied ({COLUMNS})", sql.or_lock_clause("logeion_applied", "event_id")
+    place = "event_id, reader, record_offset"
+    if sql.dialect == "postgresql":
+        arrays = "CAST(? AS TEXT[]), CAST(? AS TEXT[]), CAST(? AS BIGINT[]), CAST(? AS BIGINT[])"
+        columns = map(format_array, zip(*events, strict=True))
+        return sql.execute(f"{insert} SELECT * FROM unnest({arrays}) {or_lock} RETURNING {place}", *columns)
+    for some in itertools.batched(events, PARAMETERS_MAX // len(Event._fields), strict=False):
+        sql.execute(f"{insert} VALUES {', '.join(['(?, ?, ?, ?)'] * len(some))} {or_lock}", *itertools.chain(*some))
+    select = f"SELECT {place} FROM {sql.table_with_event_id_hint('logeion_applied')} WHERE"
+    return sql.execute_for_event_ids(select, [event.id for event in events])

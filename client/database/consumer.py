@@ -30,12 +30,11 @@ from ..positions import TopicPartition
 from ..settings import ConsumerSettings, validate_settings
 from ..stop_signals import stop_on_sigterm
 from ..topics import DecodeError, Record, Topic, topic_name_of
-from .applied import Applied
 from .failures import is_conflict, is_temporary
 from .letters import Letters
-from .outbox import HEADER
 from .pace import Pace
 from .reading import StoredRecord, read_records
+from .repeats import RepeatFilter
 from .restores import find_data_loss_evidence
 from .shown_offsets import ShownOffsets, format_offset_update
 from .sql import Sql, TransactionEndedError, log, run_with_reconnects
@@ -470,9 +469,7 @@ class Member:
                     return None
                 stored[tp] = row[1]
             self._write_lock.on_lock_acquired(clock.now())
-            applied = {tp: Applied(sql, self._group, tp) for tp in ends}
-            published_ms: dict[TopicPartition, int] = {}
-            repeats: dict[TopicPartition, list[int]] = {}
+            repeats = RepeatFilter(sql, self._group, records, stored)
             must_commit = False
             with with_its_sends(), sql.guard_open_transaction():
                 for index, fetched in enumerate(records):
@@ -483,36 +480,28 @@ class Member:
                     if fetched.offset < stored[fetched.tp]:
                         continue
                     tp, record = fetched.tp, fetched.decode_fresh_copy()
-                    if event := applied[tp].event_from_headers(record.offset, record.headers):
-                        published_ms[tp] = record.timestamp_ms
-                        if not applied[tp].add_if_new(event):
-                            repeats.setdefault(tp, []).append(record.offset)
-                            continue
+                    is_single = self._single_calls[tp] > 0
+                    if not repeats.admit_record(index, record.timestamp_ms, is_last=is_single):
+                        continue
                     self._handling, self._may_blame_record = index, True
                     self._call_handler(record, sql.connection)
                     self._handling = None
-                    must_commit = self._single_calls[tp] > 0 or self._pace.is_overdue(clock.now())
-                    if self._single_calls[tp] > 0:
+                    must_commit = is_single or self._pace.is_overdue(clock.now())
+                    if is_single:
                         self._single_calls[tp] -= 1
             has_handled, self._may_blame_record = self._may_blame_record, False
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
             for tp, end in ends.items():
                 if end > stored[tp]:
                     sql.execute(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
-            for tp, now in published_ms.items():
-                applied[tp].delete_expired(now, 2 * self._most + 300)
+            repeats.delete_unneeded_rows(2 * self._most + 300)
             hook_errors = sql.collect_hook_errors()
             self._may_blame_record = has_handled  # a deferred constraint fails at the commit
         self._may_blame_record = False
         self._read_from |= ends
         if records:
             self._pace.on_batch_committed(clock.now())
-        for tp, offsets in repeats.items():
-            log.warning(
-                "group %r has dropped %d repeats of applied events in %s[%d], at offsets %d to %d. That is expected "
-                "after a relay's crash. A program that sends an event again must leave out the header %s",
-                self._group, len(offsets), *tp, offsets[0], offsets[-1], HEADER,
-            )  # fmt: skip
+        repeats.warn_of_repeats()
         if hook_errors:
             hook_errors[0].add_note("an on_commit hook has failed. Its batch is committed, and the other hooks ran")
             raise hook_errors[0]

@@ -9,7 +9,7 @@ import contextlib
 import itertools
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from logeion.wire import errors
 
@@ -208,11 +208,10 @@ class Publisher:
     ) -> BaseException | None:
         """Publishes and deletes all events, or returns the reason why one of them or its topic is refused."""
         ids = [event.event_id for event in batch]
-        select = (
-            "SELECT event_id, event_key, event_value, headers FROM logeion_outbox "
-            f"WHERE event_id IN ({placeholders(ids)})"
-        )
-        rows = {event_id: parts for event_id, *parts in self._sql.execute(select, *ids)}
+        # The rows are neighbours in the index of ``id``, and lie all over that of ``event_id``.
+        within = f"id BETWEEN {batch[0].id} AND {batch[-1].id}"
+        select = f"SELECT event_id, event_key, event_value, headers FROM logeion_outbox WHERE {within} AND"
+        rows = {row[0]: row for row in self._sql.execute_for_event_ids(select, ids)}
         present = [event for event in batch if event.event_id in rows]  # an operator or another relay may delete one
         try:
             # In the order of the events, so that an older schema is registered before a newer one.
@@ -229,12 +228,13 @@ class Publisher:
             if not isinstance(cause, (*TOPIC_REFUSALS, *EVENT_REFUSALS, errors.UnknownTopicIdError)):
                 raise
             return cause
-        self._sql.delete_by_event_ids("logeion_outbox", ids)
+        self._sql.delete_by_event_ids("logeion_outbox", ids, within)
         return None
 
-    def _build_content(self, topic: str, columns: Sequence[bytes | None]) -> Content:
-        key, value, packed = (None if part is None else bytes(part) for part in columns)
-        headers, schemas = unpack_envelope(packed or b"")
+    def _build_content(self, topic: str, row: tuple[Any, ...]) -> Content:
+        _, key, value, packed = row
+        key, value = None if key is None else bytes(key), None if value is None else bytes(value)
+        headers, schemas = unpack_envelope(bytes(packed))
         if schemas:
             value, key = self._schema_ids.prefix(SavedTopic(topic, schemas), value, key)
         return key, value, headers
@@ -274,7 +274,7 @@ class Publisher:
             f"UPDATE {self._sql.table_with_event_id_hint('logeion_outbox')} "
             f"SET error = ?, blocks = {column}, retry_ms = ?"
         )
-        self._sql.execute(f"{hold} WHERE event_id IN ({placeholders(ids)})", reason[:2000], now + wait_ms, *ids)
+        self._sql.execute_for_event_ids(f"{hold} WHERE", ids, reason[:2000], now + wait_ms)
         log.error(
             "row %d of logeion_outbox%s cannot be published to %r. Later events of its %s wait. Next try in %d s: %s",
             first.id, f", like {len(ids) - 1} more," if ids[1:] else "", first.topic, column.removesuffix("_hash"),

@@ -10,7 +10,7 @@ import itertools
 import logging
 import re
 import threading
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -71,7 +71,17 @@ class Sql:
         with contextlib.closing(self.connection.cursor()) as cursor:
             cursor.execute(statement.replace("?", self._mark), values)
             rows = cursor.fetchall() if cursor.description else ()
-            return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
+            return list(map(tuple, (row.values() for row in rows) if rows and isinstance(rows[0], Mapping) else rows))
+
+    def execute_for_event_ids(self, statement: str, ids: Sequence[str], *values: object) -> list[tuple[Any, ...]]:
+        """Runs a statement that ends with WHERE or AND, on the rows with these values in the column ``event_id``."""
+        if self.dialect == "postgresql" and ids:
+            return self.execute(f"{statement} event_id = ANY(CAST(? AS TEXT[]))", *values, format_array(ids))
+        return [
+            row
+            for some in itertools.batched(ids, PARAMETERS_MAX, strict=False)
+            for row in self.execute(f"{statement} event_id IN ({placeholders(some)})", *values, *some)
+        ]
 
     def first_column_type_code(self, select: str) -> object:
         """The driver's code for the type of the statement's first column."""
@@ -102,24 +112,30 @@ class Sql:
                 # MySQL converts a literal without `_binary` as text. Some drivers add that prefix; two are an error.
                 places[name], row[name] = "FROM_BASE64(?)", base64.b64encode(value).decode()
         statement = f"INSERT INTO {table} ({', '.join(row)}) VALUES ({', '.join(places.values())})"
-        if column := key.partition(",")[0]:
-            conflict = "ON DUPLICATE KEY UPDATE" if self.dialect == "mysql" else f"ON CONFLICT ({key}) DO UPDATE SET"
-            statement += f" {conflict} {column} = {table}.{column}"
-        self.execute(statement, *row.values())
+        self.execute(f"{statement} {self.or_lock_clause(table, key)}" if key else statement, *row.values())
 
-    def delete_by_event_ids(self, table: str, ids: Sequence[str]) -> None:
-        """Deletes the rows with these values in the unique column ``event_id``."""
-        for start in range(0, len(ids), PARAMETERS_MAX):
-            some = ids[start : start + PARAMETERS_MAX]
-            if self.dialect == "mysql":  # for a long list after IN, MariaDB's DELETE ignores FORCE INDEX
-                wanted = " UNION ALL ".join(["SELECT ? AS wanted"] * len(some))
-                rows = f"({wanted}) ids STRAIGHT_JOIN {self.table_with_event_id_hint(table)} ON event_id = wanted"
-                self.execute(f"{MYSQL_DELETE} {table} FROM {rows}", *some)
-            else:
-                self.execute(f"DELETE FROM {table} WHERE event_id IN ({placeholders(some)})", *some)
+    def or_lock_clause(self, table: str, key: str) -> str:
+        """The end of an INSERT that locks the rows which have the same values in the columns ``key``."""
+        column = key.partition(",")[0]
+        conflict = "ON DUPLICATE KEY UPDATE" if self.dialect == "mysql" else f"ON CONFLICT ({key}) DO UPDATE SET"
+        return f"{conflict} {column} = {table}.{column}"
+
+    def delete_by_event_ids(self, table: str, ids: Sequence[str], within: str = "1 = 1") -> None:
+        """Deletes the rows with these values in the unique column ``event_id``.
+
+        ``within`` is a condition that they all meet, and that another index finds faster.
+        """
+        if self.dialect != "mysql":
+            self.execute_for_event_ids(f"DELETE FROM {table} WHERE {within} AND", ids)
+            return
+        # For a long list after IN, MariaDB's DELETE ignores FORCE INDEX.
+        for some in itertools.batched(ids, PARAMETERS_MAX, strict=False):
+            wanted = " UNION ALL ".join(["SELECT ? AS wanted"] * len(some))
+            rows = f"({wanted}) ids STRAIGHT_JOIN {self.table_with_event_id_hint(table)} ON event_id = wanted"
+            self.execute(f"{MYSQL_DELETE} {table} FROM {rows}", *some)
 
     def table_with_event_id_hint(self, table: str) -> str:
-        """The table, for a statement that changes rows by their ``event_id``."""
+        """The table, for a statement that locks rows by their ``event_id``."""
         # InnoDB would scan a small table, and wait for each row that an open transaction has inserted.
         return f"{table} FORCE INDEX (event_id)" if self.dialect == "mysql" else table
 
@@ -332,6 +348,12 @@ Steps = Callable[[Sql], Generator[bool]]
 def placeholders(values: Sequence[object] | Mapping[str, object]) -> str:
     """A ``?`` for each value."""
     return ", ".join("?" * len(values))
+
+
+def format_array(values: Iterable[str | int]) -> str:
+    """An array of PostgreSQL as text. Drivers take one text much faster than a list, or a parameter for each value."""
+    quoted = "\0".join(map(str, values)).replace("\\", "\\\\").replace('"', '\\"')  # no text of PostgreSQL has a NUL
+    return '{"' + quoted.replace("\0", '","') + '"}'
 
 
 def adapt_connection(connection: Any) -> Sql:
