@@ -30,7 +30,7 @@ from ..positions import TopicPartition
 from ..settings import ConsumerSettings, validate_settings
 from ..stop_signals import stop_on_sigterm
 from ..topics import DecodeError, Record, Topic, topic_name_of
-from .failures import is_conflict, is_temporary
+from .failures import is_conflict, is_temporary, may_come_from_preparing
 from .letters import Letters
 from .pace import Pace
 from .reading import StoredRecord, read_records
@@ -156,6 +156,7 @@ class Member:
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
         self._write_lock = WriteLockSchedule()
+        self._prepare_after: int | None = None  # for the handler. See docs/design/databases.md#prepared-statements
         self._handling: int | None = None  # the index in its batch of the record that the handler has
         self._may_blame_record = False  # whether a record that the handler has had may be the cause of an error
         # By partition, the stored offset from which this member has read on without a gap.
@@ -187,6 +188,8 @@ class Member:
         sql.set_autocommit(False)
         with sql.transaction():
             sql.require_table("logeion_offsets")
+            may_prepare = sql.given_threshold is not None and sql.has_own_session()
+        self._prepare_after = sql.given_threshold if may_prepare else None
         self._must_seek.set()
         check_at = 0.0
         while True:
@@ -367,6 +370,9 @@ class Member:
             except TransactionEndedError, HandlerNotRunError:
                 raise
             except Exception as error:
+                if self._prepare_after is not None and may_come_from_preparing(error):
+                    self._prepare_after = None
+                    continue
                 if (index := self._handling) is None or not isinstance(error, self._verdicts):
                     self._on_apply_failed(sql, records, error)
                     raise
@@ -471,7 +477,7 @@ class Member:
             self._write_lock.on_lock_acquired(clock.now())
             repeats = RepeatFilter(sql, self._group, records, stored)
             must_commit = False
-            with with_its_sends(), sql.guard_open_transaction():
+            with with_its_sends(), sql.guard_open_transaction(), sql.prepare_threshold(self._prepare_after):
                 for index, fetched in enumerate(records):
                     if must_commit or (sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index)):
                         left = records[index:]

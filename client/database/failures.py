@@ -42,6 +42,8 @@ SQLITE = tuple(
     f"SQLITE_{name}"
     for name in ("BUSY", "LOCKED", "READONLY", "INTERRUPT", "IOERR", "FULL", "CANTOPEN", "PROTOCOL", "SCHEMA")
 )
+# Prefixes of the SQLSTATEs with which a prepared statement fails if it is gone, or the types of its columns have changed.
+OUTDATED = ("0A", "22", "26", "42")
 CHAIN_MAX = 10
 
 
@@ -72,6 +74,12 @@ def is_temporary(error: BaseException) -> bool:
 def is_conflict(error: BaseException) -> bool:
     """Whether the database has rolled the transaction back in favour of another."""
     return not CONFLICTS.isdisjoint(database_error_codes(error))
+
+
+def may_come_from_preparing(error: BaseException) -> bool:
+    """Whether the same statement may succeed unprepared. A handler may have raised its own error for the database's."""
+    codes = database_error_codes(error) or database_error_codes(error.__cause__ or error.__context__)
+    return any(isinstance(code, str) and code.startswith(OUTDATED) for code in codes)
 
 
 def database_error_codes(error: BaseException | None) -> list[str | int]:

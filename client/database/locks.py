@@ -7,7 +7,7 @@ from .sql import Sql, log
 
 TABLE = "logeion_outbox_locks"
 SHARED = 65_536  # while the table's id is an INTEGER, all keys share the ids below this
-KEPT, SWEEP_ROWS = 1000, 1000
+KEPT, SWEEP_ROWS = 1000, 4000  # a sweep follows each batch of the relay, and must outrun it
 MYSQL_BIGINT = 8
 # This locks the row and leaves it unchanged. A change would fail the next waiter under REPEATABLE READ.
 OR_LOCK = "ON CONFLICT (id) DO UPDATE SET id = EXCLUDED.id WHERE false"

@@ -25,7 +25,7 @@ from .outbox import HEADER, WEEK_S, now_ms
 from .schema_ids import SavedTopic, SchemaIds
 from .sql import Sql, log, placeholders
 
-BATCH_EVENTS, BATCH_BYTES = 500, 8 * 1024 * 1024
+BATCH_EVENTS, BATCH_BYTES = 2000, 8 * 1024 * 1024
 POLL_S, CHECK_S, RETRY_MAX_MS = 0.1, 1.0, 600_000
 GRACE_S = 5.0  # for a topic's creation, or the election of a leader
 TOPIC_REFUSALS = (errors.UnknownTopicOrPartitionError, errors.TopicAuthorizationFailedError, errors.InvalidTopicError)

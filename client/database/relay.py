@@ -105,7 +105,8 @@ class Relay:
     def _publish_while_leased(self, sql: Sql, outbox_id: str) -> Iterator[bool]:
         """Publishes until the lease is lost."""
         shared = instance.SharedId(f"logeion-outbox.{outbox_id}")
-        producer = self._client.producer(transactional_id=shared, max_block_ms=5_000, linger_ms=5)
+        # Each batch ends with a flush, so the linger delays nothing. It keeps a batch from going out in pieces.
+        producer = self._client.producer(transactional_id=shared, max_block_ms=5_000, linger_ms=100)
         with contextlib.ExitStack() as stack:
             stack.callback(producer.close, 0)
             wait = stack.enter_context(troubles.watch_wait("outbox_s"))
