@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sqlite3
 import threading
 from collections import Counter
 
@@ -73,7 +74,7 @@ def test_each_event_is_applied_once_whatever_interrupts_its_batch(
         raise logeion.RetryLaterError(after=0)
 
     def lose_connection():
-        raise logeion.errors.ConnectionLostError("cut")
+        raise sqlite3.OperationalError("the connection is lost")
 
     chance, topic, letters = random.Random(1), logeion_topic(partitions=2), logeion_topic()
     sent = [[chance.choice([chance.randrange(150)] * 9 + [f"{side}{at}"]) for at in range(130)] for side in "ab"]
@@ -150,11 +151,11 @@ def test_the_handlers_statements_are_prepared_and_outlast_a_migration(db, consum
     def handler(record, connection):
         try:
             run(connection, "INSERT INTO done VALUES (?) RETURNING *", record.value.decode())
-        except connection.DatabaseError if rejects else ():
-            raise logeion.RejectError from None
-        prepared.append(
-            run(connection, "SELECT 1 FROM pg_prepared_statements WHERE statement ~ '^INSERT INTO done'").rowcount
-        )
+        except connection.DatabaseError as error:
+            if rejects:
+                raise logeion.RejectError from error
+            raise
+        prepared.append(run(connection, "SELECT 1 FROM pg_prepared_statements WHERE statement ~ '^INS.*done'").rowcount)
 
     prepared = []
     publish(topic, range(10))
