@@ -156,7 +156,7 @@ class Member:
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
         self._write_lock = WriteLockSchedule()
-        self._prepare_after: int | None = None  # for the handler. See docs/design/databases.md#prepared-statements
+        self._prepare_after: int | None = None  # see docs/design/databases.md#prepared-statements
         self._handling: int | None = None  # the index in its batch of the record that the handler has
         self._may_blame_record = False  # whether a record that the handler has had may be the cause of an error
         # By partition, the stored offset from which this member has read on without a gap.
@@ -464,7 +464,7 @@ class Member:
         ids = self._fetch_topic_ids(list(ends))
         left: list[StoredRecord] = []
         self._write_lock.on_begin(clock.now())
-        with sql.transaction():
+        with sql.transaction(), sql.prepare_threshold(self._prepare_after):
             if self._pace.must_run_exclusively(clock.now()):
                 self._lock_group_offsets(sql)
             stored: dict[TopicPartition, int] = {}
@@ -477,7 +477,7 @@ class Member:
             self._write_lock.on_lock_acquired(clock.now())
             repeats = RepeatFilter(sql, self._group, records, stored)
             must_commit = False
-            with with_its_sends(), sql.guard_open_transaction(), sql.prepare_threshold(self._prepare_after):
+            with with_its_sends(), sql.guard_open_transaction():
                 for index, fetched in enumerate(records):
                     if must_commit or (sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index)):
                         left = records[index:]

@@ -11,7 +11,7 @@ import pytest
 
 import logeion
 from docs.examples.likes_database import run
-from logeion.client.database import pace, sql
+from logeion.client.database import pace, repeats, sql
 from logeion.database import run_consumer, run_relay
 from tests.database.conftest import note, on, on_all, on_servers
 from tests.database.test_outbox import committed, save
@@ -61,7 +61,7 @@ def test_a_backlog_takes_few_statements_and_keeps_its_order(db, logeion_topic, l
 
 @on_all
 def test_each_event_is_applied_once_whatever_interrupts_its_batch(
-    db, background, logeion_topic, logeion_client, publish, cut_after
+    db, background, logeion_topic, publish, cut_after, monkeypatch
 ):
     def handler(record, connection):
         note(record, connection)
@@ -76,16 +76,17 @@ def test_each_event_is_applied_once_whatever_interrupts_its_batch(
     def lose_connection():
         raise sqlite3.OperationalError("the connection is lost")
 
+    monkeypatch.setattr(repeats, "NOTED_AHEAD", 10)
     chance, topic, letters = random.Random(1), logeion_topic(partitions=2), logeion_topic()
-    sent = [[chance.choice([chance.randrange(150)] * 9 + [f"{side}{at}"]) for at in range(130)] for side in "ab"]
+    sent = [[chance.choice([chance.randrange(45)] * 9 + [f"{side}{at}"]) for at in range(40)] for side in "ab"]
     events = sorted({event for some in sent for event in some if isinstance(event, int)})
     chosen = [*map(str, chance.sample(events, 12))]
     rejected, troubles = chosen[:3], dict(zip(chosen[3:], [postpone, lose_connection, *[cut_after] * 7], strict=True))
     for partition, some in enumerate(sent):
         publish(topic, some, partition)
-    settings = {"dead_letter_topic": letters, "max_poll_records": 300, "fetch_max_wait_ms": 50}
+    settings = {"dead_letter_topic": letters, "max_poll_records": 25, "fetch_max_wait_ms": 50}
     member = background(run_consumer, db, topic, group=topic, handler=handler, **settings)
-    until(lambda: next_offsets(db) == [130, 130] or (member.done() and member.result()), 60)
+    until(lambda: next_offsets(db) == [40, 40] or (member.done() and member.result()), 60)
     member.stop()
     assert db.done() == sorted({str(event) for some in sent for event in some}.difference(rejected))
     assert not troubles and db.count("logeion_applied") == len(events) - len(rejected)
