@@ -14,6 +14,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Sequence
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Unpack, cast
 
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
@@ -64,6 +65,7 @@ ROW = "WHERE group_id = ? AND topic = ? AND partition_id = ?"
 # After a refusal, ``topic_id`` ends with this mark and the offset. The refusal lasts while that offset is stored.
 REFUSED = " not "
 NOT_RUN = "handler must be a plain function: the body of an `async def` or a generator would never run"
+NOT_BEGUN = (CoroutineType, GeneratorType, AsyncGeneratorType)
 WARN_EVERY_S = 60.0
 
 
@@ -486,7 +488,7 @@ class Member:
                     if fetched.offset < stored[fetched.tp]:
                         continue
                     tp, record = fetched.tp, fetched.decode_fresh_copy()
-                    is_single = self._single_calls[tp] > 0
+                    is_single = self._single_calls.get(tp, 0) > 0
                     if not repeats.admit_record(index, record.timestamp_ms, is_last=is_single):
                         continue
                     self._handling, self._may_blame_record = index, True
@@ -529,8 +531,7 @@ class Member:
 
 def _check_handler_ran(result: object) -> None:
     """Raises if this is the result of a handler that has not begun. A decorator can hide an ``async def``."""
-    if inspect.iscoroutine(result) or inspect.isgenerator(result):
-        result.close()
-        raise HandlerNotRunError(NOT_RUN)
-    if inspect.isasyncgen(result):
+    if isinstance(result, NOT_BEGUN):
+        if not isinstance(result, AsyncGeneratorType):
+            result.close()
         raise HandlerNotRunError(NOT_RUN)
