@@ -190,8 +190,7 @@ class Member:
         sql.set_autocommit(False)
         with sql.transaction():
             sql.require_table("logeion_offsets")
-            may_prepare = sql.given_threshold is not None and sql.has_own_session()
-        self._prepare_after = sql.given_threshold if may_prepare else None
+        self._prepare_after = sql.safe_threshold
         self._must_seek.set()
         check_at = 0.0
         while True:

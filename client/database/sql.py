@@ -63,7 +63,7 @@ class Sql:
                 "connection, SQLAlchemy's Connection or Session, or a blocking connection of a DB-API driver"
             )
         self.dialect: str = known[0]
-        self.given_threshold: int | None = None  # the application's ``prepare_threshold``, while we use another
+        self.safe_threshold: int | None = None  # the application's ``prepare_threshold``, unless a pooler forbids it
         self._mark = "?" if self.dialect == "sqlite" else "%s"
         self._needs_session = False  # a new connection would lack a setting of this one
 
@@ -178,21 +178,25 @@ class Sql:
         else:
             self.connection.autocommit = on
 
+    def disable_prepared_statements_behind_pooler(self) -> None:
+        """Behind PgBouncer, the next transaction may not find them. A pooler makes up the process id that it tells."""
+        driver = self._driver_connection()
+        if getattr(driver, "prepare_threshold", None) is not None:
+            given, driver.prepare_threshold = driver.prepare_threshold, None
+            if self.execute("SELECT pg_backend_pid()") == [(driver.info.backend_pid,)]:
+                self.safe_threshold = driver.prepare_threshold = given
+
     @contextlib.contextmanager
-    def prepare_threshold(self, runs: int | None) -> Iterator[int | None]:
-        """A block in which psycopg prepares a statement after so many runs, or never. Yields the earlier number."""
+    def prepare_threshold(self, runs: int | None) -> Iterator[None]:
+        """A block in which psycopg prepares a statement after so many runs, or never."""
         if not hasattr(driver := self._driver_connection(), "prepare_threshold"):
-            yield None
+            yield
             return
         earlier, driver.prepare_threshold = driver.prepare_threshold, runs
         try:
-            yield earlier
+            yield
         finally:
             driver.prepare_threshold = earlier
-
-    def has_own_session(self) -> bool:
-        """Whether psycopg talks to the server itself. A pooler tells its clients a process id that it has made up."""
-        return self.execute("SELECT pg_backend_pid()") == [(self._driver_connection().info.backend_pid,)]
 
     def discard_connection(self) -> None:
         """Makes the next attempt connect again, also if the library keeps connections. The server may have changed."""
@@ -409,8 +413,8 @@ def _connect(database: Any) -> Sql:
 def _managed_connection(database: Any) -> Iterator[Sql]:
     sql = _connect(database)
     try:
-        # Behind PgBouncer, the next transaction may not find a prepared statement.
-        with sql.prepare_threshold(None) as sql.given_threshold:
+        sql.disable_prepared_statements_behind_pooler()
+        with sql.prepare_threshold(None):
             yield sql
     except Exception as error:
         if is_temporary(error):

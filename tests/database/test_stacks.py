@@ -16,7 +16,6 @@ import wrapt
 
 import logeion
 from docs.examples.likes_database import connect, run
-from logeion.client.database.sql import adapt_connection
 from logeion.database import create_tables, run_consumer, run_relay, save_event
 from tests.database.conftest import note, on, on_servers
 from tests.database.test_adapters import run_django
@@ -131,12 +130,14 @@ def test_alembic_creates_the_tables_and_leaves_them_alone_with_the_manuals_filte
 
 @pytest.mark.release
 @on("postgresql")
-def test_all_parts_work_behind_pgbouncer_in_transaction_mode(db, round_trip):
+def test_all_parts_work_behind_pgbouncer_in_transaction_mode(db, round_trip, topic, logeion_client):
     with databases.server("postgresql", pool_of=db.server) as pool:
         pooled = partial(driver("psycopg").connect, db.url, host=str(pool.folder))
         round_trip(pooled, saving=partial(pooled, prepare_threshold=None), times=10)
-        with pooled() as behind, db() as direct:
-            assert [adapt_connection(its).has_own_session() for its in (behind, direct)] == [False, True]
+        thresholds = set()
+        settings = {"handler": lambda _, connection: thresholds.add(connection.prepare_threshold), "until": "end"}
+        run_consumer(logeion_client, partial(pooled, prepare_threshold=0), topic, group=f"{topic}-2", **settings)
+        assert thresholds == {None}
 
 
 @pytest.mark.release
