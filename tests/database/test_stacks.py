@@ -130,10 +130,14 @@ def test_alembic_creates_the_tables_and_leaves_them_alone_with_the_manuals_filte
 
 @pytest.mark.release
 @on("postgresql")
-def test_all_parts_work_behind_pgbouncer_in_transaction_mode(db, round_trip):
+def test_all_parts_work_behind_pgbouncer_in_transaction_mode(db, round_trip, topic, logeion_client):
     with databases.server("postgresql", pool_of=db.server) as pool:
         pooled = partial(driver("psycopg").connect, db.url, host=str(pool.folder))
         round_trip(pooled, saving=partial(pooled, prepare_threshold=None), times=10)
+        thresholds = set()
+        settings = {"handler": lambda _, connection: thresholds.add(connection.prepare_threshold), "until": "end"}
+        run_consumer(logeion_client, partial(pooled, prepare_threshold=0), topic, group=f"{topic}-2", **settings)
+        assert thresholds == {None}
 
 
 @pytest.mark.release
