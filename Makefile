@@ -326,7 +326,7 @@ exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactio
 ##@ Benchmarks
 
 .PHONY: bench
-bench: tools compile ## measure the published tables beside Kafka (over an hour, needs Go; STEPS="start failover" for some)
+bench: tools compile ## measure the published tables beside Kafka and other peers (over an hour, needs Go; STEPS="start failover" for some)
 	$(PY) -m bench $(STEPS)
 
 .PHONY: bench-limits

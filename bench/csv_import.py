@@ -17,8 +17,8 @@ from bench.harness import commands, report, systems
 FLAGS = "--input csv --key-column order --type amount=number --transaction -o json"
 
 
-def publish(bootstrap: str, file: Path, rows: int) -> tuple[int, float, float]:
-    """The rows, and the command's CPU seconds and peak MiB."""
+def publish(bootstrap: str, file: Path, rows: int) -> tuple[int, float]:
+    """The rows, and the command's peak MiB."""
     with file.open("w") as out:
         out.write("order;customer;amount\n")
         out.writelines(f"{n:010};customer {n % 997};{n % 500},50-\n" for n in range(rows))
@@ -26,7 +26,7 @@ def publish(bootstrap: str, file: Path, rows: int) -> tuple[int, float, float]:
     run = commands.measure(command)
     if run.exit_code or json.loads(run.output)["records"] != rows:
         sys.exit(f"the command has not published {rows} rows")
-    return rows, run.cpu_s, run.peak_mib
+    return rows, run.peak_mib
 
 
 def main() -> None:
@@ -39,8 +39,8 @@ def main() -> None:
     ):
         small, large = (publish(node.bootstrap, Path(name, "rows.csv"), count) for count in (rows // 10, rows))
     print(report.heading("CSV import"))
-    print(report.table(["rows", "CPU seconds", "peak MiB"], [list(small), list(large)]))
-    sys.exit("the larger file takes more memory" if large[2] > 1.1 * small[2] else None)
+    print(report.table(["rows", "peak MiB"], [list(small), list(large)]))
+    sys.exit("the larger file takes more memory" if large[1] > 1.1 * small[1] else None)
 
 
 if __name__ == "__main__":

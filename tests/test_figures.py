@@ -98,6 +98,20 @@ def test_the_clients_table_has_medians_with_ranges_and_keeps_cpu_and_elapsed_tim
     assert "aiokafka 1.2" in caption.replace("\n", " ")
 
 
+def test_a_use_is_divided_by_its_cheapest_peer_in_each_round():
+    large = {"Logeion": [2.0, 9.0, 4.0], "dear": [0.5, 9.0, 9.0], "cheap": [1.0, 3.0, 4.0]}
+    small = {"Logeion": [0.6], "cheap": [0.1]}
+    uses = {
+        "both": {"title": "both", "size": 100_000, "with_servers": True, "rounds": {"small": small, "large": large}},
+        "small": {"title": "small", "size": 100_000, "with_servers": False, "rounds": {"small": small}},
+    }
+    result = Result(Origin("", "abc1234", "plain", "", MACHINE), {"rounds": 3, "versions": {}}, uses)
+    assert pages.TABLES["width"]({"width": result})[0].splitlines()[2:] == [
+        "| both † | cheap | 100,000 | 40 | 30 | 2.0 (1.0 to 3.0) | 6.0 (6.0 to 6.0) |",
+        "| small | cheap | 10,000 | 60 | 10 | - | 6.0 (6.0 to 6.0) |",
+    ]
+
+
 @pytest.mark.parametrize(
     ("turn", "cell"), [({"acked": 1, "flaw": "slow"}, "overloaded"), ({"flaw": "the clients hang"}, "failed")]
 )

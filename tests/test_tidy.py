@@ -263,6 +263,7 @@ def imports_of(path: Path) -> set[str]:
         ("bench/harness", "tests.harness bench.harness"),
         ("bench/loads", "tests.harness bench.harness bench.loads"),
         ("bench/micro", "tests.harness bench.harness bench.loads bench.micro"),
+        ("bench/width/programs", "bench.width.programs"),
     ],
 )
 def test_benchmarks_and_the_harness_import_only_what_lies_below_them(folder: str, allowed: str) -> None:

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from statistics import median
-
-from bench.figures.text import Results, caption, distinct, number, table
+from bench.figures.text import Results, caption, distinct, median_and_range, table
 from bench.micro.clients.shapes import COMPILED, CPU, PLAIN, SHAPES
 
 NAMES = {PLAIN: "Logeion, plain", COMPILED: "Logeion, compiled"}
-
-
-def cell(values: list[float]) -> str:
-    return f"{number(median(values))} ({number(min(values))} to {number(max(values))})" if values else "-"
 
 
 def clients(found: Results) -> list[str]:
@@ -23,7 +17,7 @@ def clients(found: Results) -> list[str]:
     for name, rounds in result.figures.items():
         shape = SHAPES[name]
         for figure in shape.figures:
-            cells = [cell([turn[figure] for turn in rounds.get(client, [])]) for client in columns]
+            cells = [median_and_range([turn[figure] for turn in rounds.get(client, [])]) for client in columns]
             if figure == CPU:
                 cpu_rows.append([shape.title, *cells])
             else:

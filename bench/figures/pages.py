@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from bench.figures import clients, faults, speed
+from bench.figures import clients, faults, speed, width
 from bench.figures.text import Results
 from tests.harness.tools import ROOT
 
 PAGES = [ROOT / "README.md", ROOT / "docs/internals/performance.md", ROOT / "docs/internals/reliability.md"]
 # Each function returns its paragraphs, or none if its results are missing.
-TABLES: dict[str, Callable[[Results], list[str]]] = speed.TABLES | clients.TABLES | faults.TABLES
+TABLES: dict[str, Callable[[Results], list[str]]] = speed.TABLES | clients.TABLES | width.TABLES | faults.TABLES
 BLOCK = re.compile(r"<!-- figures: (\S+) -->(?:(?!<!-- figures).)*?<!-- /figures -->", re.DOTALL)
 
 

@@ -36,7 +36,6 @@ CASES = SYSTEMS | {
     "leader alone": "the leader alone (0.6.0)",
     "all in sync": "all in-sync replicas",
     "untraced": "off",
-    "sampled": "on, 1 % of the traces",
     "traced": "on, all traces",
 }
 OVERLOADED = "overloaded"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterable, Sequence
+from statistics import median
 
 from bench.harness.results import Result
 
@@ -14,6 +15,10 @@ def number(value: float) -> str:
     """Two significant digits below 100, and three from there on. Rounds differ by more than that."""
     rounded = float(f"{value:.{2 if value < 100 else 3}g}")
     return f"{rounded:,.{0 if rounded >= 10 else 1 if rounded >= 1 else 2}f}"
+
+
+def median_and_range(values: Sequence[float]) -> str:
+    return f"{number(median(values))} ({number(min(values))} to {number(max(values))})" if values else "-"
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:

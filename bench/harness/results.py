@@ -25,6 +25,7 @@ STEPS = {
     "acks": "python -m bench.acks",
     "cloud-disk": "python -m bench.ordinary --cloud-disk 2",
     "clients": "python -m bench.micro.clients",
+    "width": "python -m bench.width",
     "by-key": "python -m bench.by_key",
     "start": "python -m bench.start",
     "batches": "python -m bench.batches",
@@ -39,7 +40,7 @@ STEPS = {
     "tracing": "python -m bench.tracing",
 }
 # These run no compiled code, whatever the checkout has.
-PLAIN_STEPS = ("by-key", "acks")
+PLAIN_STEPS = ("by-key", "acks", "width")
 
 
 class Origin(msgspec.Struct):

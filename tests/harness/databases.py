@@ -76,19 +76,22 @@ class Server:
 
 
 @contextlib.contextmanager
-def server(kind: str, *, standby_of: Server | None = None, pool_of: Server | None = None) -> Iterator[Server]:
-    """A new server. For PostgreSQL it can also be the standby of another, or a PgBouncer in front of another."""
+def server(
+    kind: str, *, standby_of: Server | None = None, pool_of: Server | None = None, syncs: bool = False
+) -> Iterator[Server]:
+    """A new server. PostgreSQL can also sync its commits, or be another's standby, or a PgBouncer in front of one."""
     # Not below pytest's folder: another user must reach it, and a socket's path is short.
     folder = Path(tempfile.mkdtemp(prefix="logeion-db-"))
     try:
-        with contextlib.nullcontext() if kind == "sqlite" else _running(Server(kind, folder), standby_of, pool_of):
-            yield Server(kind, folder)
+        made = Server(kind, folder)
+        with contextlib.nullcontext() if kind == "sqlite" else _running(made, standby_of, pool_of, syncs):
+            yield made
     finally:
         shutil.rmtree(folder)
 
 
 @contextlib.contextmanager
-def _running(server: Server, standby_of: Server | None, pool_of: Server | None) -> Iterator[None]:
+def _running(server: Server, standby_of: Server | None, pool_of: Server | None, syncs: bool) -> Iterator[None]:
     folder, data = server.folder, server.folder / "data"
     with (folder / "log").open("w") as log:
         options: dict[str, Any] = {"cwd": folder, "stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
@@ -133,7 +136,7 @@ def _running(server: Server, standby_of: Server | None, pool_of: Server | None) 
                     data,
                 ]
             assert subprocess.run(initdb, **options).returncode == 0, (folder / "log").read_text()
-            flags = ["-D", data, "-k", folder, "-c", "listen_addresses=", "-c", "fsync=off"]
+            flags = ["-D", data, "-k", folder, "-c", "listen_addresses=", "-c", f"fsync={syncs}"]
         else:
             program, stop = require_file(Path("/usr/sbin/mariadbd"), "apt-get install mariadb-server"), signal.SIGKILL
             flags = ["--no-defaults", f"--datadir={data}", f"--socket={folder}/socket", f"--tmpdir={folder}"]

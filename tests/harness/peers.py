@@ -200,17 +200,14 @@ def fetch_program(package: str, program: Path) -> None:
         subprocess.run([*create, "--channel", "conda-forge", package], check=True, stdin=subprocess.DEVNULL)
 
 
-# Clients whose pins clash with those of others: an environment each. Only bench/streams.py fetches bytewax.
+# Clients whose pins clash with those of others: an environment each.
 ENVIRONMENTS = {
     "faststream": "faststream[kafka]==0.7.9",
     "quixstreams": "quixstreams==3.28.2",
-    "bytewax": "bytewax==0.21.1 confluent-kafka msgspec",
     "ddtrace": "ddtrace==4.18.1 opentelemetry-api==1.45.1",  # the API must fit the SDK of constraints.txt
     "datadog-checks": "datadog-checks-base[deps]==38.5.0",
     "old-asgiref": "asgiref==3.8.1",  # the oldest that Django 5.2 allows
 }
-# The newest Python for which a client has a build, if Logeion does not support that one.
-OLDER_PYTHONS = {"bytewax": "3.12"}
 
 
 def fetch_environment(name: str) -> None:
@@ -218,10 +215,7 @@ def fetch_environment(name: str) -> None:
     stamp = venv / "fetched.txt"
     if stamp.exists() and stamp.read_text() == package:
         return
-    python = Path(sys.executable)
-    if version := OLDER_PYTHONS.get(name):
-        fetch_program(f"python={version}", python := TOOLS / f"python-{version}/bin/python")
-    subprocess.run([python, "-m", "venv", "--clear", str(venv)], check=True)
+    subprocess.run([sys.executable, "-m", "venv", "--clear", str(venv)], check=True)
     pip = [str(venv / "bin/python"), "-m", "pip", "--quiet", "--disable-pip-version-check"]
     subprocess.run([*pip, "install", *package.split()], check=True, stdin=subprocess.DEVNULL)
     stamp.write_text(package)
@@ -235,7 +229,7 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "node": fetch_node,
     "tansu": fetch_tansu,
     "minio": fetch_minio,
-    **{name: partial(fetch_environment, name) for name in ENVIRONMENTS if name != "bytewax"},
+    **{name: partial(fetch_environment, name) for name in ENVIRONMENTS},
 }
 # Fetched only by name: for `make exactly-once`, `make tiering-peer`, `make long-tests` and the trials of queues.
 FRAMEWORKS: dict[str, Callable[[], None]] = {

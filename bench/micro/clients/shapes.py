@@ -62,7 +62,6 @@ class Shape:
     unique_keys: bool = False
     threads: int = 1
     max_jobs: int = 1
-    traced: float = 0.0
 
     @property
     def topic(self) -> str:
@@ -126,7 +125,6 @@ SHAPES = {
     "result": Shape("`send().result()`", "send_and_wait", 200, figures=(CPU, LATENCY)),
     "result-16": Shape("`send().result()` in 16 threads", "send_and_wait", 1000, threads=16),
     "queue": Shape("a queue's worker", "work", 200, JOBS, peers=()),
-    "queue-500": Shape("a queue's worker, 500 jobs at a time", "work", 4000, JOBS, (CONFLUENT,), max_jobs=500),
     "relay": Shape("read and send", "relay", 12_000, peers=()),
     "relay-run": Shape(
         "`run`, and a send for each record", "relay_in_handlers", 12_000, peers=(), figures=(CPU, TOTAL)
@@ -135,7 +133,6 @@ SHAPES = {
     "relay-queue-500": Shape(
         "a send for each job, 500 at a time", "relay_jobs", 4000, JOBS, (), (CPU, TOTAL), max_jobs=500
     ),
-    "relay-traced": Shape("read and send, 1 % traced", "relay", 4000, peers=(), traced=0.01),
     "idle-partition": Shape(
         "a backlog beside an idle partition",
         "read_batches",
@@ -156,7 +153,6 @@ SHAPES = {
 }
 # A client that is far quicker than the others gets more records, and a far slower one fewer: (client, action): factor.
 FACTORS = {
-    (CONFLUENT, "work"): 10.0,
     (CONFLUENT, "send_and_wait"): 2.0,
     (AIOKAFKA, "send"): 0.4,
     (KAFKA_PYTHON, "send"): 0.1,

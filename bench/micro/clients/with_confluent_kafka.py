@@ -8,8 +8,7 @@ import time
 from collections.abc import Iterator
 from queue import SimpleQueue
 
-from confluent_kafka import AcknowledgeType, Consumer, Producer, ShareConsumer
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka import Consumer, Producer
 
 from bench.micro.clients.run import Run
 from bench.micro.clients.shapes import BATCH, OUTPUT, Row, decode_event
@@ -112,23 +111,3 @@ def send_and_wait(run: Run) -> None:
         polling.start()
         run.measure_threads(wait_for_each)
         polling.join()
-
-
-def work(run: Run) -> int:
-    admin = AdminClient({"bootstrap.servers": run.bootstrap})
-    earliest = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
-    group = ConfigResource("group", run.group, incremental_configs=[earliest])
-    admin.incremental_alter_configs([group])[group].result()
-    total, left = 0, run.shape.records
-    settings = {"bootstrap.servers": run.bootstrap, "group.id": run.group, "share.acknowledgement.mode": "explicit"}
-    run.start()
-    with contextlib.closing(ShareConsumer(settings | {"max.poll.records": run.shape.max_jobs})) as worker:
-        worker.subscribe([run.shape.topic])
-        while left:
-            for job in worker.poll(0.1):
-                total += len(job.key()) * len(job.value())
-                worker.acknowledge(job, AcknowledgeType.ACCEPT)
-                left -= 1
-        worker.commit_sync()
-        run.stop()
-    return total

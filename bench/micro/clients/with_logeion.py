@@ -110,8 +110,8 @@ def work(run: Run, producer: logeion.Producer | None = None) -> int:
 
 
 def relay(run: Run) -> int:
-    total, traces = 0, tracing(run) if run.shape.traced else contextlib.nullcontext()
-    with traces, connected_producer(run) as producer, measured_consumer(run) as consumer:
+    total = 0
+    with connected_producer(run) as producer, measured_consumer(run) as consumer:
         for record in islice(consumer, run.shape.records):
             producer.send(OUTPUT, record.value, record.key)
             total += len(record.key) * len(record.value)
@@ -137,23 +137,3 @@ def relay_in_handlers(run: Run) -> int:
         consumer.run(handle, concurrency=32)
         producer.flush()
     return sum(sizes)
-
-
-@contextlib.contextmanager
-def tracing(run: Run) -> Iterator[None]:
-    """OpenTelemetry's SDK with traces and metrics, which stay in memory."""
-    from opentelemetry.sdk.metrics import MeterProvider
-    from opentelemetry.sdk.metrics.export import InMemoryMetricReader
-    from opentelemetry.sdk.trace import TracerProvider, export, sampling
-    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-
-    from logeion.otel import LogeionInstrumentor
-
-    spans, traces = InMemorySpanExporter(), TracerProvider(sampling.ParentBasedTraceIdRatio(run.shape.traced))
-    traces.add_span_processor(export.SimpleSpanProcessor(spans))
-    instrumentor = LogeionInstrumentor()
-    instrumentor.instrument(tracer_provider=traces, meter_provider=MeterProvider([InMemoryMetricReader()]))
-    yield
-    instrumentor.uninstrument()
-    # The sample of a short run can be empty by chance.
-    assert spans.get_finished_spans() or run.shape.records * run.shape.traced < 20, "nothing was traced"

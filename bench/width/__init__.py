@@ -1,0 +1,1 @@
+"""The uses around the core, each beside what a user would pick instead: `python -m bench.width`."""

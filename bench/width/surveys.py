@@ -1,0 +1,60 @@
+"""The rows in which an operator looks through everything: all records of a topic, and all groups."""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlencode
+
+from bench.figures.width import OURS
+from bench.harness.processes import Meter
+from bench.width.orders import json_records, orders
+from bench.width.programs import groups
+from bench.width.stage import PARTITIONS, Cost, Runs, Stage, calling, expect
+from tests.harness.group_offsets import commit
+from tests.harness.raw_client import RawClient
+from tests.harness.registry import Rest
+
+TEXT = "nowhere"
+
+
+def search(stage: Stage, count: int) -> Runs:
+    """Only the last record of each partition has the text. So grep's output shows that kcat has read them all."""
+    matches = [{"value": TEXT, "partition": number} for number in range(PARTITIONS)]
+    topic = stage.fill(matches, stage.fill(json_records(orders(count - PARTITIONS))))
+    token = Path(stage.node.details["nodes"][0]["token_file"]).read_text().strip()
+    console = Rest(f"http://{stage.node.admin}", {"Authorization": f"Bearer {token}"})
+
+    def ours() -> Cost:
+        meter, pages = Meter(*stage.servers), [{"more": True, "cursor": ""}]
+        while pages[-1]["more"]:
+            query = {"topic": topic, "contains": TEXT, "cursor": pages[-1]["cursor"]}
+            pages.append(console.get(f"/api/records?{urlencode(query)}"))
+        cost = Cost(0.0, meter.seconds())
+        expect("searched records", sum(page["searched"] for page in pages[1:]), count)
+        expect("found records", sum(len(page["records"]) for page in pages[1:]), PARTITIONS)
+        return cost
+
+    pipe = ["bash", "-o", "pipefail", "-c", f"{shlex.join(stage.kcat(topic))} | grep -F {TEXT}"]
+    return {OURS: ours, "kcat and grep": partial(stage.run_printing, pipe, PARTITIONS)}
+
+
+def lag(stage: Stage, count: int) -> Runs:
+    """Each group has an offset in a topic of its own, with one partition."""
+    names = [f"lagging-{number}" for number in range(count)]
+    with RawClient(stage.bootstrap) as client:
+        for some in itertools.batched(names, 300, strict=False):
+            client.create_topics(dict.fromkeys(some, 1))
+    commit(stage.bootstrap, ((name, name, 0) for name in names))
+
+    def list_lags(command: list[str]) -> Cost:
+        cost, output = stage.run(command)
+        expect("listed groups", len(set(output.decode().split()).intersection(names)), count)
+        return cost
+
+    return {
+        OURS: partial(list_lags, stage.cli("group", "lag")),
+        "a script with `AdminClient`": partial(list_lags, calling(groups.print_lags, stage.bootstrap)),
+    }
