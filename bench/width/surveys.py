@@ -12,8 +12,9 @@ from bench.figures.width import OURS
 from bench.harness.processes import Meter
 from bench.width.orders import json_records, orders
 from bench.width.programs import groups
-from bench.width.stage import PARTITIONS, Cost, Runs, Stage, calling, expect
+from bench.width.stage import PARTITIONS, PATIENCE_S, Cost, Runs, Stage, calling, expect
 from tests.harness.group_offsets import commit
+from tests.harness.polling import until
 from tests.harness.raw_client import RawClient
 from tests.harness.registry import Rest
 
@@ -41,12 +42,22 @@ def search(stage: Stage, count: int) -> Runs:
     return {OURS: ours, "kcat and grep": partial(stage.run_printing, pipe, PARTITIONS)}
 
 
+def is_served(client: RawClient, topic: str) -> bool:
+    try:
+        return client.end_offset(topic, 0) == 0
+    except RuntimeError:
+        return False
+
+
 def lag(stage: Stage, count: int) -> Runs:
     """Each group has an offset in a topic of its own, with one partition."""
     names = [f"lagging-{number}" for number in range(count)]
     with RawClient(stage.bootstrap) as client:
         for some in itertools.batched(names, 300, strict=False):
             client.create_topics(dict.fromkeys(some, 1))
+        # The command leaves out a partition that is still starting.
+        for name in names:
+            until(partial(is_served, client, name), PATIENCE_S, f"{name} is served")
     commit(stage.bootstrap, ((name, name, 0) for name in names))
 
     def list_lags(command: list[str]) -> Cost:
