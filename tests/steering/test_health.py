@@ -31,14 +31,19 @@ def stalled(run):
 def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(cluster, run):
     run("topic create silent --partitions 6 --replication-factor 1")
     run("cluster health --wait 40")
+    run("group reset waiting -t silent --to-offset 0 --yes")
     run("actor pause partition/silent-4 --for 10m --yes")
     eventually(lambda: stalled(run) == {"silent-4": "REQUEST_TIMED_OUT"}, lambda: stalled(run))
     eventually(lambda: shown(cluster) == ["silent-4"], lambda: shown(cluster))
     leader = cluster.leader("silent", 4)
     eventually(lambda: "\nlogeion_partitions_stalled 1\n" in get(cluster, "/metrics", leader).text, "the metric")
     eventually(lambda: "(1 stalled)" in run("top --once"), "the headline of top")
+    [line] = run.json("group lag waiting --timeout 2")
+    assert (line["topic"], line["partitions"], line["lag"], line["progress"]) == ("silent", 6, None, "unknown")
     run("actor resume partition/silent-4")
     run("cluster health --wait 40")
+    assert [line["lag"] for line in run.json("group lag waiting")] == [0]
+    run("group delete waiting --yes")
     assert {partition["end"] for partition in run.json("topic describe silent")["partitions"]} == {0}
 
 

@@ -180,16 +180,17 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
 
     The lag counts offsets: also those that compaction has removed, and markers and aborted records unless they are at
     the end of a partition. AGE is that of the oldest unread record, and STATE that of the worst partition. Ages, trends
-    and standstills need the admin HTTP.
+    and standstills need the admin HTTP. While a partition does not answer, the lag in its topic is unknown.
     """
     from logeion.cli.admin.group_progress import NodeHistory, assess_partition_progress, with_failed_partition_rows
     from logeion.cli.admin.judgement import print_judged_table, select_fields
-    from logeion.cli.admin.lag import fetch_all_groups_lag
+    from logeion.cli.admin.lag import fetch_all_groups_lag, omit_deleted_topics
     from logeion.cli.admin.lag import fetch_group_lag as rows_of
     from logeion.progress.verdict import sum_progress
 
     async def fetch_lag(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
-        return [await rows_of(cluster, name) for name in names] or await fetch_all_groups_lag(cluster)
+        groups = [await rows_of(cluster, name) for name in names] or await fetch_all_groups_lag(cluster)
+        return [(info, omit_deleted_topics(rows, cluster)) for info, rows in groups]
 
     node = None
     while True:
@@ -205,8 +206,7 @@ def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeou
             for verdict in assess_partition_progress(
                 info, with_failed_partition_rows(rows, history), history
             ).partitions:
-                if verdict.end is not None:
-                    topics.setdefault(verdict.topic, []).append(verdict)
+                topics.setdefault(verdict.topic, []).append(verdict)
             for topic, some in topics.items():
                 totals, committed = sum_progress(some), sum(row.committed or 0 for row in some)
                 lines.append(((info.group, topic, len(some), committed, totals.lag), totals))

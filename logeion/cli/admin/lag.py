@@ -19,6 +19,8 @@ from logeion.client.positions import TopicPartition
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
+    TopicAuthorizationFailedError,
+    UnknownTopicOrPartitionError,
 )
 from logeion.progress.facts import Bounds
 
@@ -149,6 +151,12 @@ async def fetch_lag_rows(
         ]
         for committed, owned in zip(positions, owners, strict=True)
     ]
+
+
+def omit_deleted_topics(rows: list[Row], cluster: Cluster) -> list[Row]:
+    """Without the topics that are gone, or hidden from this user. A partition that has only not answered stays."""
+    gone = (UnknownTopicOrPartitionError, TopicAuthorizationFailedError)
+    return [row for row in rows if not isinstance(cluster.metadata.failed.get(row.topic), gone)]
 
 
 async def gather_in_batches[T](ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
