@@ -37,6 +37,8 @@ _SCALARS = {
 }
 _HEADERS = collection_column_type("list", Kind("struct", {"name": TEXT, "value": BYTES}))
 _OF_BAD_RECORDS = {"_error": TEXT, "_raw_key": BYTES, "_raw_value": BYTES}
+# Any other error, such as that of a registry that is away, fails the scan whatever its policy is.
+_RECORD_ERRORS = (ValueError, RecursionError)
 
 
 def _arrow_type(kind: Kind) -> Any:
@@ -102,16 +104,18 @@ class Rows:
     def build_record_batch(self, partition: int, records: Sequence[Record]) -> tuple[Any, int]:
         """The batch, and the number of records that cannot be decoded. Raises DecodeError, RegistryError."""
         failures: dict[int, _Failure] = {}
-        keys = self._decode_part("key", [record.key for record in records], records, failures)
-        payloads = [record.value for record in records]
-        for row in failures:
-            payloads[row] = None
-        values = self._decode_part("value", payloads, records, failures)
-        for row, failure in sorted(failures.items()):
-            if self._policy == "raise" or (self._misfits_raise and isinstance(failure.cause, MisfitError)):
-                error = DecodeError(TopicPartition(self._topic, partition), records[row], failure.reason)
-                error.hint = 'scan with on_decode_error="skip" or "keep"'
-                raise error from failure.cause
+        key_column = self._decode_part("key", [record.key for record in records], records, failures)
+        payloads = [record.value for record in records[: self._first_fatal_row(failures)]]
+        if failures:
+            payloads = [None if row in failures else payload for row, payload in enumerate(payloads)]
+        value_column = self._decode_part("value", payloads, records, failures)
+        if (fatal := self._first_fatal_row(failures)) is not None:
+            if not isinstance(cause := failures[fatal].cause, _RECORD_ERRORS):
+                raise cause
+            error = DecodeError(TopicPartition(self._topic, partition), records[fatal], failures[fatal].reason)
+            error.hint = 'scan with on_decode_error="skip" or "keep"'
+            raise error from cause
+        keys, values = _to_array(key_column, self._types["key"]), _to_array(value_column, self._types["value"])
         reasons = {row: _to_valid_utf8(failure.reason) for row, failure in failures.items()}
         failures.clear()  # their tracebacks lead back to it, and would keep all decoded values in memory
         columns = [
@@ -143,22 +147,35 @@ class Rows:
 
     def _decode_part(
         self, part: str, payloads: list[bytes | None], records: Sequence[Record], failures: dict[int, _Failure]
-    ) -> Any:
-        """Arrow's array of the keys or the values. A bad one is null, and its row is added to ``failures``."""
+    ) -> Column:
+        """The keys or the values, up to a fatal error. A bad one is null, and its row is added to ``failures``."""
         kind, read = self._parts[part]
         values: list[Any] = []
-        for payload, record in zip(payloads, records, strict=True):
+        for payload, record in zip(payloads, records, strict=False):
             try:
                 values.append(None if payload is None else read(payload, record.headers))
-            except (ValueError, RecursionError) as cause:
+            except Exception as cause:  # it is raised later, unless an earlier record fails the scan
                 failures[len(values)] = _Failure(part, cause)
+                if self._is_fatal(cause):
+                    break
                 values.append(None)
         column = build_column(kind, values)
         if column.misfits:
             for row, misfit in column.misfits.items():
                 failures[row], values[row] = _Failure(part, misfit), None
             column = build_column(kind, values)
-        return _to_array(column, self._types[part])
+        return column
+
+    def _first_fatal_row(self, failures: dict[int, _Failure]) -> int | None:
+        return min((row for row, failure in failures.items() if self._is_fatal(failure.cause)), default=None)
+
+    def _is_fatal(self, cause: Exception) -> bool:
+        """Whether this error ends the scan."""
+        return (
+            self._policy == "raise"
+            or not isinstance(cause, _RECORD_ERRORS)
+            or (self._misfits_raise and isinstance(cause, MisfitError))
+        )
 
 
 def _to_valid_utf8(text: str) -> str:

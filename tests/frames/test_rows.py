@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from logeion.client.errors import RegistryError
 from logeion.client.frames import kinds
 from logeion.client.frames.kinds import Kind, collection_column_type
 from logeion.client.frames.parts import Part
+from logeion.client.topics import DecodeError
 from logeion.wire.records import Record
 
 SAMPLES = {
@@ -61,3 +63,31 @@ def test_a_batch_has_what_pyarrow_makes_of_its_good_values(policy: str) -> None:
         expected = [values[n]["random"] if counts[n] == 1 else None for n in offsets]
         assert (batch["_offset"].to_pylist(), undecoded) == (offsets, counts.count(0.5)), seed
         assert batch["random"].to_pylist() == pyarrow.array(expected, batch["random"].type).to_pylist(), seed
+
+
+@pytest.mark.parametrize(
+    ("policy", "pairs", "error", "text"),
+    [
+        ("raise", ["1 bad", "away 1"], DecodeError, "the value cannot be decoded"),
+        ("raise", ["1 0.5", "1 away"], DecodeError, "the value cannot be decoded: 0.5 does not fit"),
+        ("raise", ["0.5 away"], DecodeError, "the key cannot be decoded: 0.5 does not fit"),
+        ("raise", ["1 away", "bad 1"], RegistryError, "it is away"),
+        ("keep", ["1 bad", "away 1"], RegistryError, "it is away"),
+        ("skip", ["bad away", "1 0.5", "1 away"], DecodeError, "0.5 does not fit"),
+    ],
+)
+def test_the_first_record_that_ends_a_scan_gives_the_error(
+    policy: str, pairs: list[str], error: type[Exception], text: str
+) -> None:
+    from logeion.client.frames.rows import Rows
+
+    def read(data: bytes, headers: object) -> float:
+        if data == b"away":
+            raise RegistryError("it is away")
+        return float(data)
+
+    part = Part(kinds.INT, read)
+    split = [pair.encode().split() for pair in pairs]
+    records = [Record(offset, key=key, value=value) for offset, (key, value) in enumerate(split)]
+    with pytest.raises(error, match=text):
+        Rows("t", part, part, policy, misfits_raise=policy == "skip").build_record_batch(0, records)
