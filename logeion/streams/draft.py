@@ -125,6 +125,20 @@ class Draft:
         self.outputs.append(Output(topic, value, key, headers, partition, timestamp_ms))
         self.size += OVERHEAD_BYTES + size
 
+    def add_traced_output(
+        self,
+        topic: Topic[Any, Any],
+        value: bytes | None,
+        key: bytes | None,
+        headers: Headers,
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> None:
+        """Like ``add_output``, for a topic of the program. The output gets a span if the program is traced."""
+        self.add_output(topic if topic.schemas else topic.name, value, key, headers, partition, timestamp_ms)
+        if (tracer := telemetry.tracer) is not None:
+            self.trace_last_output(tracer)
+
     def trace_last_output(self, tracer: telemetry.Tracer) -> None:
         """Gives the last output a span that lasts until the commit, and that span's context if there is room for it."""
         output = self.outputs[-1]
@@ -224,13 +238,11 @@ class Task:
         if partition is not None and operator.index(partition) < 0:
             raise ValueError(f"partition={partition}: must be 0 or more")
         encoded_value, encoded_key = topic.encode(value, key)
-        self._draft.add_output(
-            topic if topic.schemas else topic.name,
+        self._draft.add_traced_output(
+            topic,
             encoded_value,
             encoded_key,
             validate_headers(headers) if headers else (),
             partition,
             None if timestamp_ms is None else validate_timestamp(timestamp_ms, topic.name),
         )
-        if (tracer := telemetry.tracer) is not None:
-            self._draft.trace_last_output(tracer)

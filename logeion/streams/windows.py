@@ -10,7 +10,6 @@ from typing import Any
 
 import msgspec
 
-from logeion.client import telemetry
 from logeion.client.producer.record_bytes import Headers
 from logeion.client.topics import Topic
 from logeion.wire.errors import ConfigError
@@ -186,9 +185,7 @@ class Windows(State[Any, Any], abc.ABC):
         if isinstance(to, Topic):
             # Not through ``task.send``: its check of these headers would take a twentieth of a hopping window's time.
             headers = _bounds_headers(window.start_ms, window.end_ms)
-            draft.add_output(to if to.schemas else to.name, *to.encode(window.value, window.key), headers)
-            if (tracer := telemetry.tracer) is not None:
-                draft.trace_last_output(tracer)
+            draft.add_traced_output(to, *to.encode(window.value, window.key), headers)
         else:
             to(window, task)
 
