@@ -5,6 +5,7 @@ import csv
 import io
 import json
 import random
+import tracemalloc
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -113,3 +114,16 @@ def test_plain_values_keep_their_digits_also_if_json_has_no_such_number():
     table = CsvTable(None, (), ";", False, False, lambda note: None, decimal=",")
     records = [Record(value=value) for value in (b"01.50", b"null", b"1.5x")]
     assert table.format_records(WHERE, records) == b"value\n01,50\nnull\n1.5x\n"
+
+
+def test_a_table_of_mostly_empty_cells_takes_little_more_memory_than_its_text():
+    width = 1000
+    records = [Record(value=b'{"f%d": 1}' % number) for number in range(width)]
+    tracemalloc.start()
+    try:
+        printed = CsvTable(None, (), ",", False, False, lambda note: None).format_records(WHERE, records)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert printed.splitlines()[1:] == [b"," * at + b"1" + b"," * (width - 1 - at) for at in range(width)]
+    assert peak < 8 * len(printed)

@@ -24,6 +24,9 @@ _text = msgspec.json.Decoder(str | None).decode
 _texts = msgspec.json.Decoder(list[str | None]).decode
 _encode = msgspec.json.Encoder().encode
 _NUMBER = re.compile(r"-?[0-9]+\.[0-9]+(?:[eE][-+]?[0-9]+)?")
+# An empty cell takes far more memory than its one byte of output, and records with differing fields give millions.
+# So rows are written in pieces. Each column of a piece costs some calls, which a few rows would not repay.
+PIECE_CELLS, PIECE_ROWS_MIN = 8_000, 32
 
 Row = dict[str, Any]
 """The JSON of each field in valid UTF-8, as bytes or as a ``msgspec.Raw``."""
@@ -67,14 +70,8 @@ class CsvTable:
         text = "" if self._columns else self._start + self._build_header(rows)
         if not self._chosen:
             self._check_header_has_fields(tp, records, rows)
-        width = len(self._columns)
-        cells: list[str | None] = [None] * (width * len(rows))
-        for place, name in enumerate(self._columns):
-            column = list(map(dict.get, rows, repeat(name), repeat(b"null")))
-            cells[place::width] = _column_to_cells(column, marks_numbers=self._may_need_commas)
-        if self._may_need_commas:
-            self._warn_of_decimal_points(cells)
-        text += self._writer.format_rows(cells, width)
+        step = max(PIECE_ROWS_MIN, PIECE_CELLS // len(self._columns))
+        text += "".join([self._format_rows(rows[at : at + step]) for at in range(0, len(rows), step)])
         if self._writer.guarded is not None:
             self._warn_once(
                 "text such as {} gets an apostrophe, so that no spreadsheet computes it; "
@@ -82,6 +79,16 @@ class CsvTable:
                 format_cell_preview(self._writer.guarded),
             )
         return (escape_control_chars(text) if self._terminal else text).encode()
+
+    def _format_rows(self, rows: list[Row]) -> str:
+        width = len(self._columns)
+        cells: list[str | None] = [None] * (width * len(rows))
+        for place, name in enumerate(self._columns):
+            column = list(map(dict.get, rows, repeat(name), repeat(b"null")))
+            cells[place::width] = _column_to_cells(column, marks_numbers=self._may_need_commas)
+        if self._may_need_commas:
+            self._warn_of_decimal_points(cells)
+        return self._writer.format_rows(cells, width)
 
     def _check_header_has_fields(self, tp: TopicPartition, records: Sequence[Record], rows: list[Row]) -> None:
         if not (lacking := set[str]().union(*rows).difference(self._columns)):
