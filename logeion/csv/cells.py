@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -93,10 +93,22 @@ class Cells:
             notes.append(f"times are truncated to microseconds, such as {format_cell_preview(self._truncated)}")
         return notes
 
-    def convert_column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
-        """The values of many cells without line ends, as ``make_converter`` gives, but faster. Raises CellError."""
+    def convert_columns(self, columns: Mapping[str, Sequence[str]]) -> dict[str, list[Any]] | None:
+        """The values of typed columns whose cells have no line ends, as ``make_converter`` gives, but faster.
+
+        None if a cell is bad, decides an option or causes a note, because then the order of the rows matters.
+        """
+        types, before = self._options.types, (dict(self.known), dict(self._borrowed), self._truncated)
+        with suppress(CellError):
+            values = {name: self._convert_column(types[name], name, cells) for name, cells in columns.items()}
+            if (self.known, self._borrowed, self._truncated) == before:
+                return values
+        self.known, self._borrowed, self._truncated = before
+        return None
+
+    def _convert_column(self, kind: CellType, column: str, cells: Sequence[str]) -> list[Any]:
         if not self._missing.isdisjoint(cells):
-            filled = iter(self.convert_column(kind, column, [cell for cell in cells if cell not in self._missing]))
+            filled = iter(self._convert_column(kind, column, [cell for cell in cells if cell not in self._missing]))
             return [None if cell in self._missing else next(filled) for cell in cells]
         text, mark = "\n".join(cells) + "\n", self.known.get("--decimal")
         if kind in ("integer", "number") and _INTEGERS.fullmatch(text):

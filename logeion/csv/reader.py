@@ -154,13 +154,9 @@ class Reader:
         for name, column in values.items() if options.nulls else ():
             if options.types.get(name, "text") == "text":
                 values[name] = [None if cell in options.nulls else cell for cell in column]
-        known = dict(self._cells.known)
-        try:
-            for name, _ in self._converters:
-                values[name] = self._cells.convert_column(options.types[name], name, values[name])
-        except CellError:
-            self._cells.known = known
+        if (typed := self._cells.convert_columns({name: values[name] for name, _ in self._converters})) is None:
             return None
+        values |= typed
         if self._key is not None and (None in values[self._key] or "" in values[self._key]):
             return None
         if (totals := self._totals) is not None:

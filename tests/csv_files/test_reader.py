@@ -275,6 +275,18 @@ def test_blocks_of_rows_are_read_as_single_rows_are(kind, data):
     assert result(1) == result(99)
 
 
+@pytest.mark.parametrize(
+    ("kind", "usual", "earlier", "later"),
+    [("number", "7", "1,234", "5,678"), ("time", "01:02", "01:02:03.1234567", "01:02:03.7654321")],
+)
+def test_notes_follow_the_order_of_the_rows_and_not_of_the_columns(kind, usual, earlier, later):
+    table, notes = [[usual, usual, "0,5"] for _ in range(1500)], []
+    table[1300][1], table[1301][0] = earlier, later
+    text = "".join(";".join(row) + "\n" for row in ["abc", *table])
+    rows(text, notes, types={"a": kind, "b": kind, "c": "number"})
+    assert earlier in notes[0]
+
+
 @pytest.mark.parametrize("unsummed_max", [0, 10_000, 10**9])
 @pytest.mark.parametrize(("figure", "is_sum"), [(sum(range(700)), True), (sum(range(600)), False)])
 def test_a_total_is_compared_with_all_rows_above_whenever_they_are_added_up(figure, is_sum, unsummed_max, monkeypatch):
