@@ -22,7 +22,7 @@ import logeion.aio
 from logeion.cli.kit.common import CliError
 from logeion.cli.records.csv_items import CsvItems, as_json, cell_to_key_bytes
 from logeion.cli.records.csv_table import CsvTable
-from logeion.cli.records.items import Form
+from logeion.cli.records.items import BadLineError, Form
 from logeion.cli.records.publishing import Publishing
 from logeion.cli.records.record_json import Item
 from logeion.client.letters.redrive_harms import find_redrive_side_effects
@@ -83,6 +83,28 @@ def test_what_consume_writes_produce_reads_back(values, separator, bom):
     )
     found = [*items.parse_chunk(data), *items.parse_chunk(b"")]
     assert [(item.key.decode(), json.loads(item.value)) for item in found] == [(v["id"], v) for v in values]
+
+
+def test_a_key_column_that_the_file_may_lack_gives_no_key():
+    items = CsvItems([""], Form(), Options(key_column="id", optional=["id"]), as_json, cell_to_key_bytes)
+    assert [item.key for data in (b"a,b\nx,1\n", b"") for item in items.parse_chunk(data)] == [None]
+
+
+@pytest.mark.parametrize("before", [0, 300])
+def test_the_settings_after_a_refused_row_have_nothing_from_later_rows(before):
+    def refuse_zero(cells):
+        return as_json(cells) if cells["n"] else bytes.fromhex("refused")
+
+    items = CsvItems([""], Form(), Options(types={"n": "number"}), refuse_zero, cell_to_key_bytes)
+    with pytest.raises(BadLineError, match=f"row {before + 2}: "):
+        list(items.parse_chunk(b"a;n\n" + b"x;1\n" * before + b"x;0\n" + b"x;2,5\n" * 300))
+    assert "decimal" not in items.settings[0]
+
+
+def test_wide_rows_are_not_held_by_the_hundred():
+    items = CsvItems([""], Form(), Options(), as_json, cell_to_key_bytes)
+    data = (",".join(f"{'name' * 250}{n}" for n in range(100)) + "\n" + ("1," * 99 + "1\n") * 20).encode()
+    assert [len(rows.values) for part in (data, b"") for rows in items.encode_chunk(part)] == [1] * 20
 
 
 def test_consume_drops_no_field_and_no_byte_silently():

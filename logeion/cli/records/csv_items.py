@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
-from itertools import islice, repeat
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, repeat
 from operator import length_hint
 from typing import Any, NamedTuple
 
@@ -22,6 +22,8 @@ BY_SCHEMA = (
 )
 # How many rows are encoded together. The producer gets no turn meanwhile.
 ROWS_TOGETHER = 200
+# Large rows come in fewer: this many bytes and cells are enough. A cell takes memory even if it encodes to nothing.
+SIZE_TOGETHER = 64 * 1024
 # Makes a key or a value. Raises ValueError.
 Convert = Callable[[Any], bytes | None]
 # A number keeps all its digits.
@@ -103,13 +105,7 @@ class CsvItems(RowItems):
         try:
             for first in rows:
                 self._take_notes()
-                self._rows = [first]
-                try:
-                    self._rows += islice(rows, ROWS_TOGETHER - 1)
-                except CsvError:
-                    yield from self._encode_rows()
-                    raise
-                yield from self._encode_rows()
+                yield from self._encode_next_rows(chain([first], rows))
             self._take_notes()
             ended = not data
         except CsvError as error:
@@ -122,26 +118,32 @@ class CsvItems(RowItems):
             self._file += 1
             self._reader = Reader(self._options)
 
-    def _encode_rows(self) -> Iterator[EncodedRows]:
-        """Yields the rows before a bad one, if there are any, and then raises BadLineError."""
-        cells, key_cells, numbers, lines = zip(*self._rows, strict=True)
-        keys, cause = ([], None) if self._options.key_column is None else _convert_until_error(self._key, key_cells)
-        values, earlier = _convert_until_error(self._value, cells if cause is None else cells[: len(keys)])
+    def _encode_next_rows(self, rows: Iterable[Row]) -> Iterator[EncodedRows]:
+        """Reads no further than a bad row. Yields the rows before it, and then raises CsvError or BadLineError."""
+        values: list[bytes | None] = []
+        keys: list[bytes | None] = []
+        error: ValueError | None = None
+        self._rows, size = [], 0
+        try:
+            for row in rows:
+                if row.key is not None:
+                    keys.append(self._key(row.key))
+                values.append(value := self._value(row.cells))
+                self._rows.append(row)
+                size += len(value or b"") + len(row.cells)
+                if len(values) == ROWS_TOGETHER or size > SIZE_TOGETHER:
+                    break
+        except CsvError as cause:
+            error = cause
+        except ValueError as cause:
+            hint = BY_SCHEMA if isinstance(cause, PayloadError) else "correct the row"
+            error = BadLineError(f"{self._prefix_file_name(row.where)}: {cause}", hint)
         if values:
+            _, _, numbers, lines = zip(*self._rows, strict=True)
             yield EncodedRows(values, keys, numbers, lines)
-        if (cause := earlier or cause) is not None:
-            where = self._prefix_file_name(self._rows[len(values)].where)
-            raise BadLineError(f"{where}: {cause}", BY_SCHEMA if isinstance(cause, PayloadError) else "correct the row")
+        if error is not None:
+            raise error
 
     def _take_notes(self) -> None:
         self.notes += map(self._prefix_file_name, self._reader.notes)
         self._reader.notes.clear()
-
-
-def _convert_until_error(convert: Convert, cells: Sequence[Any]) -> tuple[list[bytes | None], ValueError | None]:
-    converted: list[bytes | None] = []
-    try:
-        converted += map(convert, cells)
-    except ValueError as cause:
-        return converted, cause
-    return converted, None

@@ -59,7 +59,7 @@ class Form(NamedTuple):
 
 
 class ItemSource(Protocol):
-    """What turns the input into records: ``Items``, or ``CsvItems``."""
+    """What turns the input into records: ``Items``, or ``RowItems``."""
 
     notes: list[str]
 
