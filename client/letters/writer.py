@@ -134,7 +134,8 @@ class LetterWriter:
             self._limits[topic] = await fetch_max_message_bytes(self._cluster, topic) or DEFAULT_BYTES
         await producer.look_up(topic, None)
         sent: list[tuple[DecodeError, OutgoingBatch, int]] = []
-        limit, now_ms, alone = min(self._limits[topic], DEFAULT_BYTES), time.time_ns() // 1_000_000, []
+        alone: list[DecodeError] = []
+        limit, now_ms = min(self._limits[topic], DEFAULT_BYTES), time.time_ns() // 1_000_000
         while left and not alone:
             letter = next(self._iter_forms((error := left[0]).where, error.raw, error, None))
             if may_be_too_large(letter.key, letter.value, letter.headers, limit):
