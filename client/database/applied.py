@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Collection, Iterable
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, NamedTuple
 
 from ..positions import TopicPartition
 from .outbox import HEADER
-from .sql import PARAMETERS_MAX, Sql, format_array, hash_parts
+from .sql import Sql, format_array, hash_parts
 
 EVENT = re.compile(rb"([0-9a-f]{32}):(\d{1,18}):(.*)")
 COLUMNS = "event_id, reader, record_offset, deadline_ms"
+# Marks a row that was there before an INSERT, and a second run restores it. MySQL does not tell which rows are new, and
+# a SELECT before the INSERT would lock the gaps between the rows under SERIALIZABLE.
+FLIP = "record_offset = -1 - logeion_applied.record_offset"
 
 
 class Event(NamedTuple):
@@ -57,16 +60,19 @@ class Applied:
         return [event for event in events if (event.id,) not in known]
 
 
-def note_events(sql: Sql, events: Collection[Event]) -> set[Event]:
-    """Gives each event a locked row. Returns those that are no repeats.
+def note_events(sql: Sql, events: Collection[Event]) -> dict[Event, bool]:
+    """Gives each event a locked row. Returns those that are no repeats, each with whether its row is new.
 
     A row names the first copy of its event. That copy is also applied after an operator has set the stored offset back.
     """
     firsts: dict[str, Event] = {}
     for event in events:
         firsts.setdefault(event.id, event)
-    places = set(_insert_or_lock_rows(sql, firsts.values())) if firsts else set()
-    return {event for event in events if (event.id, event.reader, event.offset) in places}
+    rows = _insert_or_flip_rows(sql, sorted(firsts.values())) if firsts else []  # all members lock in one order
+    if old_ids := [event_id for event_id, _, offset in rows if offset < 0]:
+        sql.execute_for_event_ids(f"UPDATE {sql.table_with_event_id_hint('logeion_applied')} SET {FLIP} WHERE", old_ids)
+    is_new = {(event_id, reader, max(offset, -1 - offset)): offset >= 0 for event_id, reader, offset in rows}
+    return {event: is_new[event[:3]] for event in events if event[:3] in is_new}
 
 
 def forget_events(sql: Sql, events: Iterable[Event]) -> None:
@@ -74,15 +80,14 @@ def forget_events(sql: Sql, events: Iterable[Event]) -> None:
     sql.delete_by_event_ids("logeion_applied", [event.id for event in events])
 
 
-def _insert_or_lock_rows(sql: Sql, events: Collection[Event]) -> list[tuple[object, ...]]:
+def _insert_or_flip_rows(sql: Sql, events: Sequence[Event]) -> list[tuple[Any, ...]]:
     """Returns each event's (id, reader, offset) as the table has them now. The ids must differ."""
-    insert, or_lock = f"INSERT INTO logeion_applied ({COLUMNS})", sql.or_lock_clause("logeion_applied", "event_id")
+    insert, or_flip = f"INSERT INTO logeion_applied ({COLUMNS})", sql.or_update_clause("event_id", FLIP)
     place = "event_id, reader, record_offset"
     if sql.dialect == "postgresql":
         arrays = "CAST(? AS TEXT[]), CAST(? AS TEXT[]), CAST(? AS BIGINT[]), CAST(? AS BIGINT[])"
         columns = map(format_array, zip(*events, strict=True))
-        return sql.execute(f"{insert} SELECT * FROM unnest({arrays}) {or_lock} RETURNING {place}", *columns)
-    for some in itertools.batched(events, PARAMETERS_MAX // len(Event._fields), strict=False):
-        sql.execute(f"{insert} VALUES {', '.join(['(?, ?, ?, ?)'] * len(some))} {or_lock}", *itertools.chain(*some))
+        return sql.execute(f"{insert} SELECT * FROM unnest({arrays}) {or_flip} RETURNING {place}", *columns)
+    sql.execute(f"{insert} VALUES {', '.join(['(?, ?, ?, ?)'] * len(events))} {or_flip}", *itertools.chain(*events))
     select = f"SELECT {place} FROM {sql.table_with_event_id_hint('logeion_applied')} WHERE"
     return sql.execute_for_event_ids(select, [event.id for event in events])

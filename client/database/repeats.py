@@ -11,6 +11,7 @@ from .reading import StoredRecord
 from .sql import Sql, log
 
 # How many records are noted at once. Each rejected record rolls as many rows back, however large its batch is.
+# A row takes four parameters, which must stay within PARAMETERS_MAX.
 NOTED_AHEAD = 100
 
 
@@ -24,7 +25,7 @@ class RepeatFilter:
         self._applied = {tp: Applied(sql, group, tp) for tp in stored}
         self._noted_until = 0
         self._events: dict[int, Event] = {}  # by the index of their records
-        self._unreached: set[Event] = set()  # first copies that have a row, and that no handler has had yet
+        self._unreached: dict[Event, bool] = {}  # first copies that await the handler, and whether their rows are new
         self._published_ms: dict[TopicPartition, int] = {}
         self._dropped: dict[TopicPartition, list[int]] = {}
 
@@ -37,7 +38,7 @@ class RepeatFilter:
         tp = self._records[index].tp
         self._published_ms[tp] = timestamp_ms
         if event in self._unreached:
-            self._unreached.remove(event)
+            del self._unreached[event]
             return True
         self._dropped.setdefault(tp, []).append(event.offset)
         return False
@@ -55,7 +56,7 @@ class RepeatFilter:
     def delete_unneeded_rows(self, expired_max: int) -> None:
         """Call this before the commit. A batch that was cut short has noted events that it has not applied."""
         with self._sql.prepare_threshold(None):  # a plan from when the table was empty would scan it
-            forget_events(self._sql, self._unreached)
+            forget_events(self._sql, [event for event, is_new in self._unreached.items() if is_new])
             for tp, published_ms in self._published_ms.items():
                 self._applied[tp].delete_expired(published_ms, expired_max)
 

@@ -113,13 +113,14 @@ class Sql:
                 # MySQL converts a literal without `_binary` as text. Some drivers add that prefix; two are an error.
                 places[name], row[name] = "FROM_BASE64(?)", base64.b64encode(value).decode()
         statement = f"INSERT INTO {table} ({', '.join(row)}) VALUES ({', '.join(places.values())})"
-        self.execute(f"{statement} {self.or_lock_clause(table, key)}" if key else statement, *row.values())
+        if column := key.partition(",")[0]:
+            statement += " " + self.or_update_clause(key, f"{column} = {table}.{column}")
+        self.execute(statement, *row.values())
 
-    def or_lock_clause(self, table: str, key: str) -> str:
-        """The end of an INSERT that locks the rows which have the same values in the columns ``key``."""
-        column = key.partition(",")[0]
+    def or_update_clause(self, key: str, change: str) -> str:
+        """The end of an INSERT that changes the rows which have the same values in the columns ``key``."""
         conflict = "ON DUPLICATE KEY UPDATE" if self.dialect == "mysql" else f"ON CONFLICT ({key}) DO UPDATE SET"
-        return f"{conflict} {column} = {table}.{column}"
+        return f"{conflict} {change}"
 
     def delete_by_event_ids(self, table: str, ids: Sequence[str], within: str = "1 = 1") -> None:
         """Deletes the rows with these values in the unique column ``event_id``.

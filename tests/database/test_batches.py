@@ -111,7 +111,30 @@ def test_a_batch_that_is_cut_short_remembers_only_what_it_has_applied(
         db.ask("DELETE FROM done")
     assert isinstance(consume(handler).exception(60), ZeroDivisionError)
     assert (db.done(), next_offsets(db)) == (["1", "2"], [3])
-    assert is_replay or db.ask("SELECT record_offset FROM logeion_applied ORDER BY 1") == [(0,), (2,)]
+    remembered = [offset for (offset,) in db.ask("SELECT record_offset FROM logeion_applied ORDER BY 1")]
+    assert remembered == ([0, 2, 3, 5] if is_replay else [0, 2])
+    consume(until="end").result(60)
+    assert db.done() == ["1", "2", "3", "4"]
+
+
+@on_all
+def test_a_replay_that_is_given_up_keeps_dropping_repeats(db, consume, topic, publish, cut_after):
+    def reject_the_third(record, connection):
+        if record.value == b"3":
+            raise logeion.RejectError
+        note(record, connection)
+
+    def fail_after_the_first(record, _):
+        if record.value != b"1":
+            raise ZeroDivisionError
+        cut_after()
+
+    publish(topic, [1, 2, 3, 4])
+    consume(reject_the_third, until="end").result(60)
+    db.ask("UPDATE logeion_offsets SET next_offset = 0")
+    assert isinstance(consume(fail_after_the_first).exception(60), ZeroDivisionError)
+    db.ask("UPDATE logeion_offsets SET next_offset = 4")
+    publish(topic, [2, 3, 4])
     consume(until="end").result(60)
     assert db.done() == ["1", "2", "3", "4"]
 
