@@ -158,7 +158,6 @@ class Member:
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
         self._write_lock = WriteLockSchedule()
-        self._prepare_after: int | None = None  # see docs/design/databases.md#prepared-statements
         self._handling: int | None = None  # the index in its batch of the record that the handler has
         self._may_blame_record = False  # whether a record that the handler has had may be the cause of an error
         # By partition, the stored offset from which this member has read on without a gap.
@@ -190,7 +189,6 @@ class Member:
         sql.set_autocommit(False)
         with sql.transaction():
             sql.require_table("logeion_offsets")
-        self._prepare_after = sql.safe_threshold
         self._must_seek.set()
         check_at = 0.0
         while True:
@@ -371,8 +369,8 @@ class Member:
             except TransactionEndedError, HandlerNotRunError:
                 raise
             except Exception as error:
-                if self._prepare_after is not None and may_come_from_preparing(error):
-                    self._prepare_after = None
+                if sql.prepare_threshold is not None and may_come_from_preparing(error):
+                    sql.prepare_threshold = None
                     continue
                 if (index := self._handling) is None or not isinstance(error, self._verdicts):
                     self._on_apply_failed(sql, records, error)
@@ -465,7 +463,7 @@ class Member:
         ids = self._fetch_topic_ids(list(ends))
         left: list[StoredRecord] = []
         self._write_lock.on_begin(clock.now())
-        with sql.transaction(), sql.prepare_threshold(self._prepare_after):
+        with sql.transaction():
             if self._pace.must_run_exclusively(clock.now()):
                 self._lock_group_offsets(sql)
             stored: dict[TopicPartition, int] = {}
@@ -478,7 +476,7 @@ class Member:
             self._write_lock.on_lock_acquired(clock.now())
             repeats = RepeatFilter(sql, self._group, records, stored)
             must_commit = False
-            with with_its_sends(), sql.guard_open_transaction():
+            with with_its_sends(), sql.guard_open_transaction(), sql.with_prepared_statements():
                 for index, fetched in enumerate(records):
                     if must_commit or (sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index)):
                         left = records[index:]

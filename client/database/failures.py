@@ -42,7 +42,7 @@ SQLITE = tuple(
     f"SQLITE_{name}"
     for name in ("BUSY", "LOCKED", "READONLY", "INTERRUPT", "IOERR", "FULL", "CANTOPEN", "PROTOCOL", "SCHEMA")
 )
-# Prefixes of the SQLSTATEs with which a prepared statement fails if it is gone, or if its columns have changed.
+# Prefixes of the SQLSTATEs with which a prepared statement fails if it is gone, or if it now meets other tables.
 OUTDATED = ("0A", "22", "26", "42")
 CHAIN_MAX = 10
 

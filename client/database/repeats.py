@@ -55,10 +55,9 @@ class RepeatFilter:
 
     def delete_unneeded_rows(self, expired_max: int) -> None:
         """Call this before the commit. A batch that was cut short has noted events that it has not applied."""
-        with self._sql.prepare_threshold(None):  # a plan from when the table was empty would scan it
-            forget_events(self._sql, [event for event, is_new in self._unreached.items() if is_new])
-            for tp, published_ms in self._published_ms.items():
-                self._applied[tp].delete_expired(published_ms, expired_max)
+        forget_events(self._sql, [event for event, is_new in self._unreached.items() if is_new])
+        for tp, published_ms in self._published_ms.items():
+            self._applied[tp].delete_expired(published_ms, expired_max)
 
     def warn_of_repeats(self) -> None:
         """Call this after the commit."""

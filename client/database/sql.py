@@ -34,6 +34,9 @@ NO_TABLE: set[str | int] = {"42P01", 1146}
 NO_SAVEPOINT: set[str | int] = {"3B001", 1305}
 # For a join with a list of keys, which sql_safe_updates takes for a scan. The comments are MariaDB's and MySQL's.
 MYSQL_DELETE = "/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = 0) */"
+OWN_PREPARED = "SELECT 1 FROM pg_prepared_statements WHERE from_sql"
+# psycopg has no call that drops its prepared statements, but it does that after any rollback.
+DROP_PREPARED = "SAVEPOINT logeion_prepared; ROLLBACK TO SAVEPOINT logeion_prepared"
 log: logging.Logger = logging.getLogger("logeion.database")
 
 
@@ -63,7 +66,7 @@ class Sql:
                 "connection, SQLAlchemy's Connection or Session, or a blocking connection of a DB-API driver"
             )
         self.dialect: str = known[0]
-        self.safe_threshold: int | None = None  # the application's ``prepare_threshold``, unless a pooler forbids it
+        self.prepare_threshold: int | None = None  # see docs/design/databases.md#prepared-statements
         self._mark = "?" if self.dialect == "sqlite" else "%s"
         self._needs_session = False  # a new connection would lack a setting of this one
 
@@ -179,25 +182,36 @@ class Sql:
         else:
             self.connection.autocommit = on
 
-    def disable_prepared_statements_behind_pooler(self) -> None:
-        """Behind PgBouncer, the next transaction may not find them. A pooler makes up the process id that it tells."""
-        driver = self._driver_connection()
-        if getattr(driver, "prepare_threshold", None) is not None:
-            given, driver.prepare_threshold = driver.prepare_threshold, None
-            if self.execute("SELECT pg_backend_pid()") == [(driver.info.backend_pid,)]:
-                self.safe_threshold = driver.prepare_threshold = given
-
     @contextlib.contextmanager
-    def prepare_threshold(self, runs: int | None) -> Iterator[None]:
-        """A block in which psycopg prepares a statement after so many runs, or never."""
-        if not hasattr(driver := self._driver_connection(), "prepare_threshold"):
+    def without_prepared_statements(self) -> Iterator[None]:
+        """A block in which psycopg prepares nothing by itself. Finds out whether ``with_prepared_statements`` may."""
+        driver = self._driver_connection()
+        if (given := getattr(driver, "prepare_threshold", None)) is None:
             yield
             return
-        earlier, driver.prepare_threshold = driver.prepare_threshold, runs
+        driver.prepare_threshold = None
         try:
+            # A pooler makes up the process id that it tells. And the application's own PREPARE must last.
+            [(pid, has_own)] = self.execute(f"SELECT pg_backend_pid(), EXISTS ({OWN_PREPARED})")
+            self.prepare_threshold = given if pid == driver.info.backend_pid and not has_own else None
             yield
         finally:
-            driver.prepare_threshold = earlier
+            driver.prepare_threshold = given
+
+    @contextlib.contextmanager
+    def with_prepared_statements(self) -> Iterator[None]:
+        """A block in a transaction. Its prepared statements end with it, or with the rollback after its error."""
+        if self.prepare_threshold is None:
+            yield
+            return
+        driver = self._driver_connection()
+        driver.prepare_threshold = self.prepare_threshold
+        try:
+            yield
+            driver.prepare_threshold = 1  # with None psycopg overlooks the rollback, and with 0 it would prepare it
+            self.execute(DROP_PREPARED)
+        finally:
+            driver.prepare_threshold = None
 
     def discard_connection(self) -> None:
         """Makes the next attempt connect again, also if the library keeps connections. The server may have changed."""
@@ -414,8 +428,7 @@ def _connect(database: Any) -> Sql:
 def _managed_connection(database: Any) -> Iterator[Sql]:
     sql = _connect(database)
     try:
-        sql.disable_prepared_statements_behind_pooler()
-        with sql.prepare_threshold(None):
+        with sql.without_prepared_statements():
             yield sql
     except Exception as error:
         if is_temporary(error):

@@ -170,27 +170,63 @@ def test_of_two_members_with_the_same_event_the_second_waits(
 
 @pytest.mark.second_tier
 @on("postgresql")
+@pytest.mark.parametrize("threshold", [0, 5])
+def test_the_handlers_statements_are_prepared_and_follow_a_migration(db, background, topic, publish, threshold):
+    def handler(_, connection):
+        run(connection, "INSERT INTO times VALUES (?)", "2027-01-02 03:00")
+        prepared.append(
+            run(connection, "SELECT 1 FROM pg_prepared_statements WHERE statement ~ '^INS.*times'").rowcount
+        )
+
+    def connect():
+        connection = db()
+        connection.prepare_threshold = threshold
+        return connection
+
+    prepared = []
+    db.ask("CREATE TABLE times (at DATE)")
+    publish(topic, range(30))
+    member = background(run_consumer, connect, topic, group=topic, handler=handler, fetch_max_wait_ms=50)
+    until(lambda: next_offsets(db) == [30] or (member.done() and member.result()), 60)
+    assert any(prepared)
+    db.ask("ALTER TABLE times ALTER at TYPE TIMESTAMP")
+    publish(topic, [30])
+    until(lambda: next_offsets(db) == [31] or (member.done() and member.result()), 60)
+    member.stop()
+    assert db.ask("SELECT CAST(MAX(at) AS TEXT), COUNT(*) FROM times") == [("2027-01-02 03:00:00", 31)]
+
+
+@pytest.mark.second_tier
+@on("postgresql")
 @pytest.mark.parametrize("rejects", [False, True])
-def test_the_handlers_statements_are_prepared_and_outlast_a_migration(db, consume, topic, publish, rejects):
+def test_a_statement_may_meet_other_columns_in_another_schema(db, consume, topic, publish, rejects):
     def handler(record, connection):
+        run(connection, f"SET LOCAL search_path = {'other, ' * (record.value == b'9')}public")
         try:
             run(connection, "INSERT INTO done VALUES (?) RETURNING *", record.value.decode())
         except connection.DatabaseError as error:
             if rejects:
                 raise logeion.RejectError from error
             raise
-        prepared.append(run(connection, "SELECT 1 FROM pg_prepared_statements WHERE statement ~ '^INS.*done'").rowcount)
 
-    prepared = []
+    db.ask("CREATE SCHEMA other CREATE TABLE done (what TEXT, more INTEGER)")
     publish(topic, range(10))
-    member = consume(handler)
-    until(lambda: next_offsets(db) == [10], 60)
-    assert prepared[-1] == 1
-    db.ask("ALTER TABLE done ADD more INTEGER")
-    publish(topic, [10])
-    until(lambda: next_offsets(db) == [11] or (member.done() and member.result()), 60)
-    member.stop()
-    assert db.count("done") == 11
+    consume(handler, until="end").result(60)
+    assert (db.count("done"), db.count("other.done")) == (9, 1)
+
+
+@pytest.mark.second_tier
+@on("postgresql")
+def test_the_applications_own_prepared_statement_lasts(db, logeion_client, topic, publish):
+    def connect():
+        connection = db()
+        run(connection, "PREPARE own AS INSERT INTO done VALUES ('own')")
+        return connection
+
+    publish(topic, range(20))
+    settings = {"handler": lambda _, connection: run(connection, "EXECUTE own"), "max_poll_records": 10}
+    run_consumer(logeion_client, connect, topic, group=topic, until="end", **settings)
+    assert db.count("done") == 20
 
 
 @pytest.mark.second_tier
