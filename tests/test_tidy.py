@@ -37,6 +37,7 @@ MAY_CATCH_ALL = re.compile(
     r"|actors/mirror/(job|local)\.py"  # one mirror's failure does not end the others
     r"|client/(queues/attempts|letters/reasons)\.py"  # a job's failure does not end its worker
     r"|client/consumer/look_ahead\.py"  # a later record's error is raised when the program reaches that record
+    r"|client/frames/rows\.py"  # the error of the earliest record is raised, whichever column has met it
     r"|client/database/sql\.py"  # one record's on_commit hook does not drop those of the others
     r"|logeion/otel/spans\.py"  # what a sampler or a span processor raises must not reach a record
     r"|logeion/cli/kit/user_code\.py"  # imports a module of the user's program

@@ -39,6 +39,7 @@ __all__ = [
     "enable_descriptor_passing",
     "first_ephemeral_port",
     "is_case_insensitive",
+    "is_in_memory",
     "is_in_page_cache",
     "is_process_suspended",
     "kill_child",

@@ -32,6 +32,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE = 1, 2
 EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC = 0xEF53, 0x794C7630
+TMPFS_MAGIC, RAMFS_MAGIC = 0x01021994, 0x858458F6
 # Kernels before 5.8 lose what syncfs should report of files, and some later ones what it should report of the journal.
 SYNCFS_SINCE = 6
 # What an old kernel, a container's filter or a file system answers to a call that it does not offer.
@@ -458,6 +459,11 @@ def can_sync_all(path: str) -> bool:
     """Whether ``sync_all`` makes this directory's file system durable and reports every error: ext4 on a recent
     kernel."""
     return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _file_system_type(path) == EXT4_SUPER_MAGIC
+
+
+def is_in_memory(path: str) -> bool:
+    """Whether this directory's files take memory instead of a disk."""
+    return _file_system_type(path) in (TMPFS_MAGIC, RAMFS_MAGIC)
 
 
 def _file_system_type(path: str) -> int:

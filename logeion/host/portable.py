@@ -467,6 +467,11 @@ def can_sync_all(path: str) -> bool:
     return False
 
 
+def is_in_memory(path: str) -> bool:
+    """macOS keeps its temporary files on a disk."""
+    return False
+
+
 def sync_all(path: str) -> None:
     raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 

@@ -12,11 +12,11 @@ import struct
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import IO
 
 import msgspec
 
+from logeion import host
 from logeion.cli.records.csv_items import EncodedRows, RowItems
 from logeion.cli.records.items import BadLineError, Form
 
@@ -41,7 +41,7 @@ class Spool:
         directory = os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else None)
         with suppress(OSError):
             self._file = tempfile.TemporaryFile(buffering=0, dir=directory)  # noqa: SIM115
-            if _is_in_memory(self._file):
+            if host.is_in_memory(directory or tempfile.gettempdir()):
                 self._size_max = IN_MEMORY_MAX
 
     @property
@@ -110,13 +110,3 @@ class SpooledItems(RowItems):
             raise BadLineError(problem, "TMPDIR names another directory for them") from cause
         if not data:
             self._file, self._read = self._file + 1, 0
-
-
-def _is_in_memory(file: IO[bytes]) -> bool:
-    device = os.fstat(file.fileno()).st_dev
-    number = b"%d:%d" % (os.major(device), os.minor(device))
-    with suppress(OSError):  # only Linux has this list
-        for mount in Path("/proc/self/mountinfo").read_bytes().splitlines():
-            if mount.split()[2] == number:
-                return mount.partition(b" - ")[2].startswith((b"tmpfs ", b"ramfs "))
-    return False
