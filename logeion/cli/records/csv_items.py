@@ -145,5 +145,5 @@ class CsvItems(RowItems):
             raise error
 
     def _take_notes(self) -> None:
-        self.notes += map(self._prefix_file_name, self._reader.notes)
+        self.notes.extend(map(self._prefix_file_name, self._reader.notes))
         self._reader.notes.clear()

@@ -100,7 +100,7 @@ class SpooledItems(RowItems):
         self._read += len(data)
         try:
             for read, rows, notes in self._frames[self._file]:
-                self.notes += notes
+                self.notes.extend(notes)
                 if rows.values:
                     yield rows
                 if data and read > self._read:
