@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import types
+from annotationlib import get_annotations
 from functools import cache
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, get_args, get_origin
 
 import msgspec
 
@@ -107,11 +108,13 @@ def _field_for_version(entry: _Entry, version: int) -> Field:
 
 @cache
 def _field_definitions(struct: type[Struct]) -> tuple[_Entry, ...]:
-    hints = get_type_hints(struct, include_extras=True)
-    return tuple(_parse_field_definition(field, hints[field.name]) for field in msgspec.structs.fields(struct))
+    """``msgspec.structs.fields`` is slower, and each program's first requests wait for this."""
+    names, hints = struct.__struct_fields__, get_annotations(struct, eval_str=True)
+    defaults = dict(zip(reversed(names), reversed(struct.__struct_defaults__), strict=False))
+    return tuple(_parse_field_definition(name, hints[name], defaults.get(name, msgspec.NODEFAULT)) for name in names)
 
 
-def _parse_field_definition(field: msgspec.structs.FieldInfo, hint: Any) -> _Entry:
+def _parse_field_definition(name: str, hint: Any, default: Any) -> _Entry:
     hint, marks = _unwrap_annotated(hint)
     kind = _wire_type(marks)
     optional = array = False
@@ -124,11 +127,10 @@ def _parse_field_definition(field: msgspec.structs.FieldInfo, hint: Any) -> _Ent
         array = True
         hint, inner = _unwrap_annotated(get_args(hint)[0])
         kind = _wire_type(inner)
-    default = field.default
-    if default is msgspec.NODEFAULT:
-        default = [] if field.default_factory is list else msgspec.NODEFAULT
+    if hasattr(default, "factory"):
+        default = [] if default.factory is list else msgspec.NODEFAULT
     return _Entry(
-        name=field.name,
+        name=name,
         kind=kind or "struct",
         struct=None if kind else hint,
         array=array,

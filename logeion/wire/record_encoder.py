@@ -48,11 +48,17 @@ def encode(entries: list[tuple[int, Any, Any, Any]]) -> tuple[bytes, int, int]:
 
 
 def _encode_headers(headers: Any) -> bytes:
+    table, small = _TABLE, _SMALL
     pieces: list[Any] = [_encode_varint(len(headers))]
     for name, content in headers:
         key = name.encode("utf-8", "surrogateescape")
-        pieces += (_encode_varint(len(key)), key)
-        pieces += (b"\1",) if content is None else (_encode_varint(len(content)), content)
+        pieces.append(table[size] if (size := len(key)) < small else _compute_varint(size))
+        pieces.append(key)
+        if content is None:
+            pieces.append(b"\1")
+        else:
+            pieces.append(table[size] if (size := len(content)) < small else _compute_varint(size))
+            pieces.append(content)
     return b"".join(pieces)
 
 
