@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import (
     AsyncGenerator,
     AsyncIterator,
@@ -32,6 +33,7 @@ from ..consumer.groupless import Groupless
 from ..consumer.handout import Ends, Gathered, Handout, refused_during_run
 from ..consumer.joining import create_member
 from ..consumer.life import Event, Life, State
+from ..consumer.look_ahead import FURTHER_PIECES
 from ..consumer.loop_stop import LoopStop
 from ..consumer.member import LAST_COMMIT_S, Callback, Member
 from ..consumer.spans import HandedSpans, TracedLoop
@@ -572,16 +574,18 @@ class Subscriber[K, V]:
         self._handout.fail_undecodable_partition()
         if self.ready and self._life.rules.hands_out:
             return  # left over from before a rebalance
-        self._buffer_records(await self._consumer.getchunks(idle=idle, public=self._handout.public))
+        if chunks := await self._consumer.getchunks(idle=idle, public=self._handout.public):
+            self._buffer_records(chunks)
+            await self.top_up(self._handout.ahead.wanted_ready, FURTHER_PIECES)
 
     def can_top_up(self, count: int) -> bool:
         """Internal: whether fewer than ``count`` records are ready only because a piece was full."""
         reads_on = self._consumer.is_in_round and self._life.state is State.READING
         return reads_on and sum(some for at, some in self._handout.buffered_counts().items() if not at.gone) < count
 
-    async def top_up(self, count: int) -> None:
-        """Internal: makes ``count`` records ready, if they are fetched. Waits for no broker."""
-        while self.can_top_up(count):
+    async def top_up(self, count: int, pieces: float = math.inf) -> None:
+        """Internal: makes ``count`` records ready, if they are fetched and within ``pieces``. Waits for no broker."""
+        while count and (pieces := pieces - 1) >= 0 and self.can_top_up(count):
             self._buffer_records(self._consumer.decode(Piece(), self._handout.public))
             await asyncio.sleep(0)
 

@@ -21,7 +21,7 @@ from ..registry.readers import Read, Readers, SchemaNeededError
 from ..topics import DecodeError, Record, Topic, plain_decoders
 from .consumer import Consumer
 from .life import Life
-from .look_ahead import Dead, LookAhead, read_unless_decoded
+from .look_ahead import Dead, LookAhead, Parts, read_unless_decoded
 
 # By partition, the offset after the last record that was handed out.
 Ends = dict[TopicPartition, int]
@@ -182,20 +182,26 @@ class Handout[K, V]:
                     record = raw = records.popleft()
                 else:
                     raw = records[0]
-                    try:
-                        if decoded and (found := decoded.pop(raw.offset, None)) is not None:
-                            if not isinstance(found, Record):
-                                decoded[raw.offset] = found
-                                break
-                            record = found
-                        elif decode_value is None or raw.value is None:
-                            record = read(tp, raw)
-                        else:
-                            key = None if raw.key is None else decode_key(raw.key)
-                            value = decode_value(raw.value)
+                    if decoded and (found := decoded.pop(raw.offset, None)) is not None:
+                        if isinstance(found, Parts):
+                            key, value = found.key, found.value
                             record = Record(topic, partition, raw.offset, raw.timestamp, key, value, raw.headers)
-                    except ValueError, DecodeError, SchemaNeededError:
-                        break  # ``next_record`` below applies the topic's error policy, or has the schema fetched
+                        elif isinstance(found, Record):
+                            record = found
+                        elif self._apply_decode_error_policy(chunk, found, 1):
+                            continue
+                        else:
+                            return
+                    else:
+                        try:
+                            if decode_value is None or raw.value is None:
+                                record = read(tp, raw)
+                            else:
+                                key = None if raw.key is None else decode_key(raw.key)
+                                value = decode_value(raw.value)
+                                record = Record(topic, partition, raw.offset, raw.timestamp, key, value, raw.headers)
+                        except ValueError, DecodeError, SchemaNeededError:
+                            break  # ``next_record`` below applies the topic's error policy, or has the schema fetched
                     records.popleft()
                 if not tracks:
                     yield record

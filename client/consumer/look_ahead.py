@@ -11,6 +11,8 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
+import msgspec
+
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record as RawRecord
 
@@ -22,8 +24,11 @@ from .tasks import cancel_and_wait, start_unlogged_task
 
 # The most letters of one write.
 LETTERS_MAX = 1000
-# A look passes about as many good records as the program takes in this time, and at most so many.
-AHEAD_S, AHEAD_MAX = 0.1, 8000
+# A look passes about as many good records as the program takes in this time, and at most so many. A finished list
+# has room for that, also with a transaction's marker after each record.
+AHEAD_S, AHEAD_MAX = 0.1, 12_000
+# A look ends with the records that wait, and costs a write. So a read decodes up to so many further pieces for it.
+FURTHER_PIECES = 3
 # A look reaches at most so many times as far as the one before.
 GROWTH_MAX = 16
 # A stop waits this long for the write that is under way, so that the last commit lists its letters.
@@ -31,10 +36,18 @@ LAST_WRITE_S = 1.0
 # How many stored letters are remembered. Those of a lost partition are never taken out.
 STORED_MAX = 10 * LETTERS_MAX
 
+
+class Parts(msgspec.Struct, gc=False):
+    """A decoded key and value. Thousands wait at once, and as Records they would keep the garbage collector busy."""
+
+    key: Any
+    value: Any
+
+
 # Undecodable records of one topic, in the order of their hand-out.
 Dead = list[tuple[Position, DecodeError]]
 # By offset, what a look has made of a partition's records.
-Decoded = dict[int, Record[Any, Any] | DecodeError]
+Decoded = dict[int, Parts | Record[Any, Any] | DecodeError]
 # What ``plain_decoders`` returns.
 Decoders = tuple[Any, Any]
 # The fetched records after an undecodable one.
@@ -54,6 +67,11 @@ class LookAhead:
         self._has_looked = False
         self._reach = 1.0
         self._stored_at = self._look_s = 0.0  # of the last write, and how long the last look has taken
+
+    @property
+    def wanted_ready(self) -> int:
+        """While fewer records wait, the next look could also cover a further piece."""
+        return int(self._reach) * 3 // 4
 
     def find_dead_records(
         self, first: tuple[Position, DecodeError], following: Following, read: Read, decoders: Decoders, wanted: int
@@ -77,7 +95,7 @@ class LookAhead:
         self.decoded = {position: found for position, found in self.decoded.items() if found and not position.gone}
         decode_key, decode_value = decoders
         for position, records in following:
-            (topic, partition), decoded = position.tp, self.decoded.setdefault(position, {})
+            decoded = self.decoded.setdefault(position, {})
             for raw in records:
                 try:
                     if (offset := raw.offset) in decoded:
@@ -88,8 +106,7 @@ class LookAhead:
                     else:
                         try:
                             key = None if raw.key is None else decode_key(raw.key)
-                            value = decode_value(raw.value)
-                            decoded[offset] = Record(topic, partition, offset, raw.timestamp, key, value, raw.headers)
+                            decoded[offset] = Parts(key, decode_value(raw.value))
                         except ValueError:
                             decoded[offset] = read(position.tp, raw)
                 except DecodeError as error:
@@ -159,6 +176,8 @@ def read_unless_decoded(decoded: Decoded | None, read: Read) -> Read:
     def read_once(tp: TopicPartition, raw: RawRecord) -> Record[Any, Any]:
         if isinstance(found := decoded.pop(raw.offset, None) or read(tp, raw), DecodeError):
             raise found
+        if isinstance(found, Parts):
+            return Record(*tp, raw.offset, raw.timestamp, found.key, found.value, raw.headers)
         return found
 
     return read_once

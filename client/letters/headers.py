@@ -22,6 +22,7 @@ Headers = list[tuple[str, bytes | None]]
 
 ERROR_TEXT_MAX = 1000
 TOO_LARGE = "The record is too large for this topic."
+_OFFSET, _TIMESTAMP, _ERROR = (CLIENT_PREFIX + name for name in ("offset", "timestamp", "error"))
 # By the first header of an origin: its prefix, and the names of its partition, offset and group.
 _NAMES_BY_FIRST = {
     prefix + "topic": (prefix, prefix + "partition", prefix + "offset", prefix + "group")
@@ -44,26 +45,25 @@ def iter_letter_forms(where: TopicPartition, raw: Record, death: Death) -> Itera
 
     The error's text never costs a letter its copy.
     """
-    is_by_key = (
-        raw.key is not None and death.partitions > 0 and by_murmur2(raw.key, death.partitions) == where.partition
-    )
-    origin: Headers = [
-        (CLIENT_PREFIX + "topic", _encode_text(where.topic)),
-        (CLIENT_PREFIX + "partition", b"%d" % where.partition),
-        (CLIENT_PREFIX + "offset", b"%d" % raw.offset),
-        (CLIENT_PREFIX + "timestamp", b"%d" % raw.timestamp),
-    ]
-    group, details = _encode_note("group", death.group), _encode_details(death.exception, death.attempts, is_by_key)
-    whole = [*origin, (CLIENT_PREFIX + "error", _encode_text(death.error[:ERROR_TEXT_MAX])), *group, *details]
+    gave_up, error, exception, attempts, partitions = death
+    is_by_key = raw.key is not None and partitions > 0 and by_murmur2(raw.key, partitions) == where.partition
+    place, group, details = _encode_shared_notes(where, gave_up, exception, attempts, is_by_key)
+    origin = [*place, (_OFFSET, b"%d" % raw.offset), (_TIMESTAMP, b"%d" % raw.timestamp)]
+    whole = [*origin, (_ERROR, _encode_text(error[:ERROR_TEXT_MAX])), *group, *details]
     yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *whole])
     yield Record(key=raw.key, value=raw.value, headers=[*raw.headers, *origin, *_encode_note("error", ""), *group])
     yield Record(headers=[*whole, *_encode_note("omitted", TOO_LARGE)])
 
 
 @lru_cache(maxsize=64)
-def _encode_details(exception: str, attempts: int | None, is_by_key: bool) -> Headers:
+def _encode_shared_notes(
+    where: TopicPartition, group: str | None, exception: str, attempts: int | None, is_by_key: bool
+) -> tuple[Headers, Headers, Headers]:
+    """The place, the group and the details, which many letters have in common."""
     notes = {"exception": exception or None, "attempts": attempts, "partitioner": "murmur2" if is_by_key else None}
-    return [header for name, note in notes.items() for header in _encode_note(name, note)]
+    place = _encode_note("topic", where.topic) + _encode_note("partition", where.partition)
+    details = [header for name, note in notes.items() for header in _encode_note(name, note)]
+    return place, _encode_note("group", group), details
 
 
 def _encode_note(name: str, note: object) -> Headers:
