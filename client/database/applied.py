@@ -69,10 +69,11 @@ def note_events(sql: Sql, events: Collection[Event]) -> dict[Event, bool]:
     for event in events:
         firsts.setdefault(event.id, event)
     rows = _insert_or_flip_rows(sql, sorted(firsts.values())) if firsts else []  # all members lock in one order
-    if old_ids := [event_id for event_id, _, offset in rows if offset < 0]:
-        sql.execute_for_event_ids(f"UPDATE {sql.table_with_event_id_hint('logeion_applied')} SET {FLIP} WHERE", old_ids)
-    is_new = {(event_id, reader, max(offset, -1 - offset)): offset >= 0 for event_id, reader, offset in rows}
-    return {event: is_new[event[:3]] for event in events if event[:3] in is_new}
+    if not (old := {event_id: (reader, -1 - offset) for event_id, reader, offset in rows}):
+        return dict.fromkeys(firsts.values(), True)
+    sql.execute_for_event_ids(f"UPDATE {sql.table_with_event_id_hint('logeion_applied')} SET {FLIP} WHERE", [*old])
+    replayed = {event: False for event in events if old.get(event.id) == (event.reader, event.offset)}
+    return replayed | {event: True for event in firsts.values() if event.id not in old}
 
 
 def forget_events(sql: Sql, events: Iterable[Event]) -> None:
@@ -81,13 +82,14 @@ def forget_events(sql: Sql, events: Iterable[Event]) -> None:
 
 
 def _insert_or_flip_rows(sql: Sql, events: Sequence[Event]) -> list[tuple[Any, ...]]:
-    """Returns each event's (id, reader, offset) as the table has them now. The ids must differ."""
+    """Returns (id, reader, flipped offset) of the rows that were there before. The ids must differ."""
     insert, or_flip = f"INSERT INTO logeion_applied ({COLUMNS})", sql.or_update_clause("event_id", FLIP)
     place = "event_id, reader, record_offset"
     if sql.dialect == "postgresql":
         arrays = "CAST(? AS TEXT[]), CAST(? AS TEXT[]), CAST(? AS BIGINT[]), CAST(? AS BIGINT[])"
         columns = map(format_array, zip(*events, strict=True))
-        return sql.execute(f"{insert} SELECT * FROM unnest({arrays}) {or_flip} RETURNING {place}", *columns)
+        noted = f"{insert} SELECT * FROM unnest({arrays}) {or_flip} RETURNING {place}"
+        return sql.execute(f"WITH noted AS ({noted}) SELECT * FROM noted WHERE record_offset < 0", *columns)
     sql.execute(f"{insert} VALUES {', '.join(['(?, ?, ?, ?)'] * len(events))} {or_flip}", *itertools.chain(*events))
-    select = f"SELECT {place} FROM {sql.table_with_event_id_hint('logeion_applied')} WHERE"
+    select = f"SELECT {place} FROM {sql.table_with_event_id_hint('logeion_applied')} WHERE record_offset < 0 AND"
     return sql.execute_for_event_ids(select, [event.id for event in events])

@@ -162,6 +162,8 @@ class Member:
         self._may_blame_record = False  # whether a record that the handler has had may be the cause of an error
         # By partition, the stored offset from which this member has read on without a gap.
         self._read_from: dict[TopicPartition, int] = {}
+        # Asked for after the waiting records were fetched, so a topic that was created again cannot have given them.
+        self._topic_ids: dict[str, str] = {}
         self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
         self._must_seek = threading.Event()
         self.consumer: Consumer[Any, Any] = client.consume(
@@ -229,7 +231,7 @@ class Member:
         crashes.register_reader(self._group)
         try:
             while (room := self._pace.size - len(records)) > 0 and (
-                more := read_records(self.consumer.subscriber, room, 0 if records else POLL_S)
+                more := read_records(self.consumer.subscriber, room, 0 if records else POLL_S, self._topic_ids.clear)
             ):
                 records += more
         except OffsetOutOfRangeError as error:
@@ -253,7 +255,9 @@ class Member:
         return records
 
     def _fetch_topic_ids(self, partitions: Sequence[TopicPartition]) -> dict[str, str]:
-        return {name: self._client.admin.topic(name).topic_id for name in {tp.topic for tp in partitions}}
+        for name in {tp.topic for tp in partitions} - self._topic_ids.keys():
+            self._topic_ids[name] = self._client.admin.topic(name).topic_id
+        return self._topic_ids
 
     def _read_stored_offset(self, sql: Sql, tp: TopicPartition, lock: bool = False) -> tuple[Any, ...] | None:
         """The partition's (topic id, next offset)."""
@@ -270,7 +274,7 @@ class Member:
     def _seek_to_stored_offsets(self, sql: Sql) -> None:
         """Continues each assigned partition at its stored offset."""
         self._must_seek.clear()
-        self._read_from = {}
+        self._read_from, self._topic_ids = {}, {}
         partitions = sorted(self._owned)
         ids = self._fetch_topic_ids(partitions)
         try:

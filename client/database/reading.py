@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
@@ -29,12 +30,18 @@ class StoredRecord:
         return self._handout.decode_again(self.tp, _copy_record(self.fetched)) if record is None else record
 
 
-def read_records(subscriber: Subscriber[Any, Any], most: int, timeout_s: float) -> list[StoredRecord]:
-    """Up to ``most`` records of a blocking consumer. Begins no span. Raises what ``Consumer.poll`` raises."""
+def read_records(
+    subscriber: Subscriber[Any, Any], most: int, timeout_s: float, on_fill: Callable[[], object]
+) -> list[StoredRecord]:
+    """Up to ``most`` records of a blocking consumer. Begins no span. Raises what ``Consumer.poll`` raises.
+
+    Calls ``on_fill`` unless it only takes records that an earlier call has fetched.
+    """
     subscriber.closing.raise_if_closing()
     handout, gathered = subscriber.handout, Gathered()
     handout.mark_records_finished()
     if not handout.fill_batch(gathered, most):
+        on_fill()
         with subscriber.closing:
             get_background_loop().run_and_wait(subscriber.fill(timeout_s))
         handout.fill_batch(gathered, most)

@@ -218,6 +218,21 @@ def test_a_topic_that_was_created_again_is_refused_until_its_offsets_are_deleted
 
 
 @pytest.mark.second_tier
+def test_a_topic_that_is_created_again_during_a_backlog_gives_no_record(db, consume, send, topic, logeion_client):
+    def replace_topic(record, connection):
+        note(record, connection)
+        if record.value == b"old1":
+            logeion_client.admin.delete_topic(topic)
+            logeion_client.admin.create_topic(topic, partitions=1)
+            send(*(f"new{number}" for number in range(9)))
+
+    send("old1", "old2", "old3")
+    with pytest.raises(StoredOffsetError, match="created again"):
+        consume(replace_topic, max_poll_records=1).result(60)
+    assert db.done() == ["old1", "old2", "old3"]
+
+
+@pytest.mark.second_tier
 def test_a_topic_that_was_created_again_before_its_first_record_is_read(db, consume, send, topic, logeion_client):
     running = consume()
     until(lambda: db.count("logeion_offsets"), 60)
