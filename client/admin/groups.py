@@ -221,21 +221,15 @@ def _read_classic_group(found: apis.DescribedGroup, coordinator: int) -> GroupIn
 
 
 def _read_consumer_group(found: apis.ConsumerGroupDescribedGroup, coordinator: int) -> GroupInfo:
-    members = [
-        GroupMember(
-            member.member_id,
-            member.instance_id,
-            member.client_id,
-            member.client_host,
-            [
-                TopicPartition(topic.topic_name, number)
-                for topic in member.assignment.topic_partitions
-                for number in topic.partitions
-            ],
-        )
-        for member in found.members
-    ]
+    members = [read_member(member, member.instance_id) for member in found.members]
     return GroupInfo(found.group_id, "consumer", found.group_state, found.assignor_name, coordinator, members)
+
+
+def read_member(found: apis.ConsumerGroupMember | apis.ShareGroupMember, instance_id: str | None = None) -> GroupMember:
+    """A member whose partitions the broker assigns."""
+    assigned = found.assignment.topic_partitions
+    partitions = [TopicPartition(topic.topic_name, number) for topic in assigned for number in topic.partitions]
+    return GroupMember(found.member_id, instance_id, found.client_id, found.client_host, partitions)
 
 
 def _group_error(code: int, group: str) -> KafkaError:

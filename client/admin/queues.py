@@ -14,7 +14,7 @@ from ..errors import error_from_code
 from ..permissions import add_missing_permission, name_permission_on_denial
 from ..positions import TopicPartition, partitions_by_topic
 from ..topics import TopicName, topic_name_of
-from .groups import GroupInfo, GroupListing, GroupMember, Groups
+from .groups import GroupInfo, GroupListing, Groups, read_member
 
 SHARE_GROUP_DESCRIBE, DESCRIBE_OFFSETS, ALTER_OFFSETS, DELETE_OFFSETS = 77, 90, 91, 92
 SHARE = "share"
@@ -78,20 +78,7 @@ class Queues(Groups):
                 raise GroupIdNotFoundError(f"there is no queue {name!r}")
             with name_permission_on_denial("DESCRIBE", group=name):
                 _raise_if_error(found.error_code, found.error_message, f"queue {name!r}")
-        workers = [
-            GroupMember(
-                member.member_id,
-                None,
-                member.client_id,
-                member.client_host,
-                [
-                    TopicPartition(topic.topic_name, number)
-                    for topic in member.assignment.topic_partitions
-                    for number in topic.partitions
-                ],
-            )
-            for member in found.members
-        ]
+        workers = [read_member(member) for member in found.members]
         return GroupInfo(
             name, SHARE, found.group_state, found.assignor_name, self._group_calls.coordinators[name], workers
         )

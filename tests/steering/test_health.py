@@ -40,6 +40,7 @@ def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(clu
     eventually(lambda: "(1 stalled)" in run("top --once"), "the headline of top")
     [line] = run.json("group lag waiting --timeout 2")
     assert (line["topic"], line["partitions"], line["lag"], line["progress"]) == ("silent", 6, None, "unknown")
+    assert run.json("group describe waiting --timeout 2")["lag"] is None
     run("actor resume partition/silent-4")
     run("cluster health --wait 40")
     assert [line["lag"] for line in run.json("group lag waiting")] == [0]

@@ -93,6 +93,7 @@ def _group_to_dict(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) ->
     from logeion.cli.admin.judgement import select_fields
     from logeion.progress.verdict import sum_progress
 
+    totals = sum_progress(verdicts)
     return {
         "group": info.group,
         "kind": info.kind,
@@ -100,8 +101,8 @@ def _group_to_dict(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) ->
         "assignor": info.assignor,
         "coordinator": info.coordinator,
         "members": len(info.members),
-        "lag": sum(verdict.lag or 0 for verdict in verdicts),
-        **select_fields(sum_progress(verdicts)),
+        "lag": totals.lag,
+        **select_fields(totals),
         "partitions": [
             {**row._asdict(), "lag": verdict.lag, **select_fields(verdict), "transaction": verdict.transaction}
             for row, verdict in zip(rows, verdicts, strict=True)
@@ -145,11 +146,12 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         more = attention.to_json() | {"rebalances": msgspec.to_builtins(rebalances)}
         print_json(_group_to_dict(info, rows, judged.partitions) | more)
         return
+    totals = sum_progress(judged.partitions)
     print_out(
         f"{info.group}: {info.kind}, {info.state}, {format_count(len(info.members), 'member')}"
         + (f", {info.assignor}" if info.assignor else "")
-        + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in judged.partitions)}"
-        + format_time_left(sum_progress(judged.partitions))
+        + f", coordinated by node {info.coordinator}, lag {'unknown' if totals.lag is None else totals.lag}"
+        + format_time_left(totals)
     )
     print_findings(*attention)
     columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
