@@ -197,6 +197,8 @@ def test_a_subject_gives_the_types_in_both_directions(shell: Shell, file: str, s
     Path("b.csv").write_text(written)
     shell.ok(f"produce NAME-copy b.csv {line}")
     assert shell.ok("consume NAME-copy") == shell.ok("consume NAME")
+    Path("c.csv").write_text("order_no,amount,at\n9,1,2030-01-31T12:00:00Z\n")
+    shell.fails("produce NAME c.csv --input csv --subject NAME --key-column count", 1, "there is no column 'count'")
 
 
 def test_a_second_try_adds_nothing_until_its_group_or_the_topic_is_deleted(shell: Shell) -> None:

@@ -46,7 +46,8 @@ def apply_subject_schemas(
             spelt.get(name) or spelt.get(normalize_column_name(name), name): type_
             for name, type_ in options.types.items()
         }
-        options = dataclasses.replace(options, types=fields | given, optional=fields.keys() - given.keys())
+        optional = fields.keys() - given.keys() - {options.key_column}
+        options = dataclasses.replace(options, types=fields | given, optional=optional)
         value = _make_value_encoder(values)
     if keys is not None and (column := options.key_column) is not None:
         kind, field = _subject_data_type(keys), None
