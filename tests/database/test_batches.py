@@ -149,7 +149,7 @@ def test_of_two_members_with_the_same_event_the_second_waits(
         calls[record.partition] += 1
         if record.partition == 0:
             is_open.set()
-            until(lambda: db.server.sessions("INSERT INTO logeion_applied"), 60)
+            until(lambda: db.server.sessions(("INSERT INTO logeion_applied", "WITH noted AS (INSERT")), 60)
             if not first_commits:
                 raise logeion.RetryLaterError(after=3600)
 
