@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -17,6 +17,7 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record as RawRecord
 
 from .. import clock, telemetry
+from ..finished_list import BITS_MAX, EPOCH_BITS
 from ..positions import Position, TopicPartition
 from ..registry.readers import Read
 from ..topics import DecodeError, Record
@@ -24,9 +25,10 @@ from .tasks import cancel_and_wait, start_unlogged_task
 
 # The most letters of one write.
 LETTERS_MAX = 1000
-# A look passes about as many good records as the program takes in this time, and at most so many. A finished list
-# has room for that, also with a transaction's marker after each record.
+# A look passes about as many good records as the program takes in this time, and at most so many.
 AHEAD_S, AHEAD_MAX = 0.1, 12_000
+# A finished list has room for this many offsets. Compaction and aborted transactions leave gaps between the records.
+OFFSETS_MAX = BITS_MAX - 10 * EPOCH_BITS
 # A look ends with the records that wait, and costs a write. So a read decodes up to so many further pieces for it.
 FURTHER_PIECES = 3
 # A look reaches at most so many times as far as the one before.
@@ -95,12 +97,13 @@ class LookAhead:
         self.decoded = {position: found for position, found in self.decoded.items() if found and not position.gone}
         decode_key, decode_value = decoders
         for position, records in following:
-            decoded = self.decoded.setdefault(position, {})
+            decoded, progress = self.decoded.setdefault(position, {}), position.progress
+            reached = max(progress.start, progress.handed, progress.committable_offset)
             for raw in records:
                 try:
                     if (offset := raw.offset) in decoded:
-                        if isinstance(earlier := decoded[offset], DecodeError):
-                            raise earlier
+                        if isinstance(decoded[offset], DecodeError):
+                            raise cast(DecodeError, decoded[offset])
                     elif decode_value is None or raw.value is None:
                         decoded[offset] = read(position.tp, raw)
                     else:
@@ -111,7 +114,9 @@ class LookAhead:
                             decoded[offset] = read(position.tp, raw)
                 except DecodeError as error:
                     decoded[offset] = error
-                    if not position.progress.has_skipped(offset) and _identify(position.tp, raw) not in self._stored:
+                    if self.commits_list_letters and offset - reached >= OFFSETS_MAX:
+                        return
+                    if not progress.has_skipped(offset) and _identify(position.tp, raw) not in self._stored:
                         yield position, error
                 except Exception:  # a missing schema or a validator's bug; the hand-out meets it at this record
                     return
@@ -175,7 +180,10 @@ def read_unless_decoded(decoded: Decoded | None, read: Read) -> Read:
 
     def read_once(tp: TopicPartition, raw: RawRecord) -> Record[Any, Any]:
         if isinstance(found := decoded.pop(raw.offset, None) or read(tp, raw), DecodeError):
-            raise found
+            try:
+                raise found
+            finally:
+                del found  # the error's traceback has this frame, and a cycle would keep whole batches
         if isinstance(found, Parts):
             return Record(*tp, raw.offset, raw.timestamp, found.key, found.value, raw.headers)
         return found

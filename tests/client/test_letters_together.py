@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import os
 import random
@@ -18,7 +19,8 @@ import logeion
 from logeion.client.aio import subscriber
 from logeion.client.errors import DeadlineError
 from logeion.client.letters.headers import parse_origin
-from logeion.client.topics import Topic
+from logeion.client.topics import DecodeError, Topic
+from logeion.wire.records import Record, build_batch
 from tests.client.fakes import FakeLetters
 from tests.client.test_run_rules import A, Broker, on_a_fake_clock, pass_time
 
@@ -226,6 +228,50 @@ async def test_the_next_member_repeats_no_early_letter_and_misses_no_record(way,
         assert last != 700 or letters.stored[-1][1] > 800
     assert letters.stored == [(0, offset) for offset in range(4, 6000, 5)]
     assert got == {offset for offset in range(6001) if offset % 5 != 4}
+
+
+@on_a_fake_clock
+async def test_a_stop_repeats_no_early_letter_if_the_offsets_have_gaps(letters):
+    broker, step, got = Broker(1), 20, []
+    values = [b"bad" if is_bad else b"%d" % number for number, is_bad in enumerate([*each_fifth(6000), False])]
+    broker.epochs[A] = [(0, broker.epoch)]
+    fetched = [Record(number * step, 1, None, value) for number, value in enumerate(values)]
+    broker.put(A, build_batch(fetched, leader_epoch=broker.epoch), 6000 * step + 1)
+    for last in (700, 3000, 6000):
+        async with broker.consume(LETTERED) as records:
+            async for record in records:
+                got.append(record.value)
+                if record.value == last:
+                    break
+    assert letters.stored == [(0, number * step) for number in range(4, 6000, 5)] and letters.writes < 30
+    assert len(set(got)) == 4801
+
+
+@pytest.mark.parametrize("way", ["loop", "batches", "run"])
+@on_a_fake_clock
+async def test_errors_are_freed_without_the_garbage_collector(way, letters):
+    """Their tracebacks hold whole batches."""
+
+    def handle(record):
+        if record.value == 3000:
+            records.stop()
+
+    gc.collect()
+    gc.disable()
+    try:
+        async with broker_with([*each_fifth(3000), False]).consume(LETTERED) as records:
+            if way == "run":
+                await records.run(handle, concurrency=1)
+            elif way == "batches":
+                await read_up_to(records, 3000)
+            else:
+                async for record in records:
+                    if record.value == 3000:
+                        break
+        left = [error.raw.offset for error in gc.get_objects() if type(error) is DecodeError]
+    finally:
+        gc.enable()
+    assert len(letters.stored) == 600 and left == []
 
 
 @pytest.mark.parametrize("way", ["close", "stop"])
