@@ -59,7 +59,7 @@ def redrive(stage: Stage, count: int) -> Runs:
 
     def copy() -> Cost:
         target = stage.new_topic()
-        cost, _ = stage.run(calling(decoding.set_aside_by_hand, stage.bootstrap, copied, target, count))
+        cost, _ = stage.run(calling(decoding.copy_by_hand, stage.bootstrap, copied, target, count))
         expect("copied letters", stage.count(target), count)
         return cost
 

@@ -7,7 +7,7 @@ from functools import partial
 
 import logeion
 from bench.figures.width import OURS
-from bench.width.orders import json_records, orders
+from bench.width.orders import CUSTOMERS, json_records, orders
 from bench.width.programs import processors
 from bench.width.programs.processors import MINUTE_MS
 from bench.width.stage import Cost, Runs, Stage, calling, expect
@@ -41,6 +41,8 @@ def process(stage: Stage, count: int, *, job: str) -> Runs:
             expect("committed input", sum(client.admin.group_offsets(name).values()), count)
         if job == "filter":
             expect("paid orders", stage.count(name), paid)
+        elif job == "hopping":
+            expect("whether windows were emitted", stage.count(name) > 0, count > CUSTOMERS or engine == OURS)
         return cost
 
     return {engine: partial(run, engine) for engine in ENGINES}

@@ -15,7 +15,7 @@ from bench.width.programs import groups
 from bench.width.stage import PARTITIONS, PATIENCE_S, Cost, Runs, Stage, calling, expect
 from tests.harness.group_offsets import commit
 from tests.harness.polling import until
-from tests.harness.raw_client import RawClient
+from tests.harness.raw_client import RawClient, batch
 from tests.harness.registry import Rest
 
 TEXT = "nowhere"
@@ -50,22 +50,24 @@ def is_served(client: RawClient, topic: str) -> bool:
 
 
 def lag(stage: Stage, count: int) -> Runs:
-    """Each group has an offset in a topic of its own, with one partition."""
+    """Each group has an offset in a topic of its own, with one partition and one unread record."""
     names = [f"lagging-{number}" for number in range(count)]
     with RawClient(stage.bootstrap) as client:
         for some in itertools.batched(names, 300, strict=False):
             client.create_topics(dict.fromkeys(some, 1))
-        # The command leaves out a partition that is still starting.
         for name in names:
             until(partial(is_served, client, name), PATIENCE_S, f"{name} is served")
+            client.produce(name, 0, batch(1, b"unread"))
+            client.must_be_acked(name)
     commit(stage.bootstrap, ((name, name, 0) for name in names))
 
-    def list_lags(command: list[str]) -> Cost:
+    def list_lags(command: list[str], column: int) -> Cost:
         cost, output = stage.run(command)
-        expect("listed groups", len(set(output.decode().split()).intersection(names)), count)
+        rows = [line.split() for line in output.decode().splitlines() if line.startswith("lagging-")]
+        expect("groups with a lag of 1", sum(row[column] == "1" for row in rows), count)
         return cost
 
     return {
-        OURS: partial(list_lags, stage.cli("group", "lag")),
-        "a script with `AdminClient`": partial(list_lags, calling(groups.print_lags, stage.bootstrap)),
+        OURS: partial(list_lags, stage.cli("group", "lag"), 3),
+        "a script with `AdminClient`": partial(list_lags, calling(groups.print_lags, stage.bootstrap), 1),
     }

@@ -1,4 +1,4 @@
-"""Loops that make a dead letter of each order that does not decode."""
+"""Loops that make a dead letter of each order that does not decode, and one that copies letters."""
 
 import msgspec
 
@@ -37,3 +37,13 @@ def set_aside_by_hand(bootstrap: str, source: str, letters: str, count: int) -> 
                     headers = {"topic": source, "partition": partition, "offset": offset, "error": str(error)}
                     producer.produce(letters, record.value(), record.key(), headers=headers)
             producer.flush()
+
+
+def copy_by_hand(bootstrap: str, source: str, target: str, count: int) -> None:
+    from bench.width.programs.confluent import new_producer, read_batches
+
+    producer = new_producer(bootstrap)
+    for batch in read_batches(bootstrap, source, count):
+        for record in batch:
+            producer.produce(target, record.value(), record.key(), headers=record.headers())
+        producer.flush()

@@ -1,7 +1,8 @@
 """Workers that parse each job of a queue, and accept it."""
 
 import contextlib
-import json
+
+from msgspec.json import decode
 
 from bench.width.programs.timing import timed
 
@@ -32,7 +33,7 @@ def work_with_confluent(bootstrap: str, topic: str, group: str, count: int) -> N
         worker.subscribe([topic])
         while count:
             for job in worker.poll(0.1):
-                json.loads(job.value())
+                decode(job.value())
                 worker.acknowledge(job, AcknowledgeType.ACCEPT)
                 count -= 1
         worker.commit_sync()
