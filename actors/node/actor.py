@@ -55,12 +55,12 @@ from .machine.local import LEADER
 from .machine.machine import NodeMachine
 from .machine.workers import KIND as WORKER
 from .machine.workers import WORKER_KINDS
-from .monitor.blocking_limits import BlockingLimits
-from .monitor.certificate_watch import CertificateWatch
-from .monitor.cpu_watch import CpuWatch
-from .monitor.history_sampler import keep_history
-from .monitor.inspector import Inspector
+from .monitor.figures.history_sampler import keep_history
 from .monitor.service import Monitor
+from .monitor.tree.inspector import Inspector
+from .monitor.watches.blocking_limits import BlockingLimits
+from .monitor.watches.certificate_watch import CertificateWatch
+from .monitor.watches.cpu_watch import CpuWatch
 from .pinger import Pinger
 from .reach import ReachWatch
 from .repair.service import Repairs

@@ -13,7 +13,8 @@ import logeion
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import MetadataImage, Topic
 from logeion.actors.metadata.security import Acl, AclChanged
-from logeion.actors.node.monitor.groups_api import (
+from logeion.actors.node.monitor.lag.verdicts import Offsets
+from logeion.actors.node.monitor.routes.groups_api import (
     VIEWS_MAX,
     Listed,
     _Gathered,
@@ -21,7 +22,6 @@ from logeion.actors.node.monitor.groups_api import (
     _list_with_row,
     _make_list_entry,
 )
-from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, EVERYTHING, GROUP, Access, Permissions
 from logeion.actors.settings.sections import AclsSection
 from logeion.console import http_client, tokens

@@ -13,10 +13,10 @@ from logeion.actors import messages as m
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.node.monitor import history as module
+from logeion.actors.node.monitor.figures.history_sampler import read_traffic
 from logeion.actors.node.monitor.history import KEPT_MS, History, Reading, Subject, pause_after
-from logeion.actors.node.monitor.history_api import HistoryApi
-from logeion.actors.node.monitor.history_sampler import read_traffic
-from logeion.actors.node.monitor.user_rights import UserRights
+from logeion.actors.node.monitor.routes.history_api import HistoryApi
+from logeion.actors.node.monitor.routes.user_rights import UserRights
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, GROUP, TOPIC
 from logeion.actors.settings.sections import AclsSection
 from logeion.admin_api.access import Caller

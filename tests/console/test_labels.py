@@ -7,7 +7,7 @@ from typing import Any, get_args
 
 import pytest
 
-from logeion.actors.node.monitor.queries import Listing
+from logeion.actors.node.monitor.routes.queries import Listing
 from logeion.cli.generate.reader_alerts import READER_ALERTS
 from logeion.console.labels import GROUP_STATES, QUEUE_STATES, WORDS, format_labels, label_reader, list_state_words
 from logeion.progress import findings, habits, harm, states

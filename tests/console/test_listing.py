@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.node.monitor.queries import Listing
+from logeion.actors.node.monitor.routes.queries import Listing
 from logeion.admin_api.view import NodeRow
 from logeion.console.routes import HttpError
 

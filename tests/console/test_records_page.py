@@ -7,7 +7,7 @@ import random
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.node.monitor.records_page import Page
+from logeion.actors.node.monitor.routes.records_page import Page
 from logeion.admin_api.shapes import Found, ShownRecord
 
 

@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 import logeion
-from logeion.actors.node.monitor.mirror_figures import STATES
+from logeion.actors.node.monitor.figures.mirror_figures import STATES
 from logeion.cli.generate import prometheus
 from tests.harness.broker import reader_headers
 from tests.harness.polling import until

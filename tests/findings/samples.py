@@ -15,10 +15,10 @@ from logeion.actors.node.findings.failure_rules import parse_letter, report_fail
 from logeion.actors.node.findings.refusal_rules import report_refusal
 from logeion.actors.node.findings.source import Viewer
 from logeion.actors.node.machine.figures import build_cluster_summary
-from logeion.actors.node.monitor.blocking_limits import BlockingLimits
-from logeion.actors.node.monitor.certificate_watch import find_expiring_certificates
-from logeion.actors.node.monitor.cluster_facts import ClusterFacts
-from logeion.actors.node.monitor.rebalances import find_rebalance_loops
+from logeion.actors.node.monitor.events.rebalances import find_rebalance_loops
+from logeion.actors.node.monitor.figures.cluster_facts import ClusterFacts
+from logeion.actors.node.monitor.watches.blocking_limits import BlockingLimits
+from logeion.actors.node.monitor.watches.certificate_watch import find_expiring_certificates
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.settings.config import Config
 from logeion.actors.tree.log_findings import find_log_problems

@@ -14,8 +14,8 @@ from logeion.actors.node.findings.listing import FindingList
 from logeion.actors.node.findings.metrics import count_findings
 from logeion.actors.node.findings.refusal_rules import report_refusal
 from logeion.actors.node.findings.source import Viewer
-from logeion.actors.node.monitor.user_rights import UserRights
-from logeion.actors.node.monitor.verdicts import Offsets
+from logeion.actors.node.monitor.lag.verdicts import Offsets
+from logeion.actors.node.monitor.routes.user_rights import UserRights
 from logeion.actors.settings.config import Config
 from logeion.admin_api import refusals
 from logeion.admin_api.steering import Tree

@@ -11,8 +11,8 @@ from logeion.actors.node.findings import program_rules
 from logeion.actors.node.findings.causes import Cause, explain_findings
 from logeion.actors.node.findings.programs import ProgramFindings
 from logeion.actors.node.findings.source import Viewer
-from logeion.actors.node.monitor.program_reports import Reported
-from logeion.actors.node.monitor.verdicts import Offsets
+from logeion.actors.node.monitor.figures.program_reports import Reported
+from logeion.actors.node.monitor.lag.verdicts import Offsets
 from logeion.client.queues.hangs import LongJobs
 from logeion.console import jobs
 from logeion.console.jobs import Pause, Restart, Scale

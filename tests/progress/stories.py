@@ -22,8 +22,8 @@ from logeion.actors.coordinator.tenure import describe_past, update_tenure
 from logeion.actors.gateway.records.cursors import Cursors
 from logeion.actors.gateway.records.fetch_gaps import FetchGaps, list_fetches
 from logeion.actors.group_index.watch import Facts, GroupWatch
-from logeion.actors.node.monitor.offset_samples import progress_metrics, queue_progress_metrics
-from logeion.actors.node.monitor.verdicts import Offsets, assess_group_progress, assess_queue_progress
+from logeion.actors.node.monitor.lag.offset_samples import progress_metrics, queue_progress_metrics
+from logeion.actors.node.monitor.lag.verdicts import Offsets, assess_group_progress, assess_queue_progress
 from logeion.console.metrics import render_in_chunks
 from logeion.log.steps import finish
 from logeion.progress.facts import Member, Past

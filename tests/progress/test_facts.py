@@ -9,7 +9,7 @@ from logeion.actors.gateway.records.cursors import CURSORS_MAX, KEPT_S, Cursors
 from logeion.actors.gateway.records.fetch_gaps import FetchGaps, list_fetches
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
-from logeion.actors.node.monitor.verdicts import redact_verdicts_for_user
+from logeion.actors.node.monitor.lag.verdicts import redact_verdicts_for_user
 from logeion.actors.runtime.cluster.group_positions import committed_offsets_by_partition
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, TOPIC, Access, Permissions
 from logeion.actors.settings.sections import AclsSection

@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from logeion.actors.messages import GroupPositions
-from logeion.actors.node.monitor import reader_memory
-from logeion.actors.node.monitor.reader_memory import SETTLING_MS, TROUBLE_MS, ReaderMemory
+from logeion.actors.node.monitor.lag import reader_memory
+from logeion.actors.node.monitor.lag.reader_memory import SETTLING_MS, TROUBLE_MS, ReaderMemory
 from logeion.progress.verdict import History
 from tests.actors.gateway.gateway_world import ORDERS
 from tests.progress.stories import IMAGE

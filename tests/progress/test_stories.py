@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from logeion.actors.group_index import watch
-from logeion.actors.node.monitor.rebalances import SETTLED_MS, find_rebalance_loops
+from logeion.actors.node.monitor.events.rebalances import SETTLED_MS, find_rebalance_loops
 from logeion.admin_api.shapes import Event
 from logeion.cli.generate import prometheus
 from logeion.progress.figures import GROUP_FIGURES

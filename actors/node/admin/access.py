@@ -17,7 +17,7 @@ from logeion.spelling import check_typed_name, has_unseen_characters, show_name
 from logeion.units import parse_quota
 from logeion.wire.errors import ConfigError, SecurityDisabledError
 
-from ..monitor.queries import Listing
+from ..monitor.routes.queries import Listing
 from .kafka import Body, Destroying, Kafka, Name, Value
 
 

@@ -18,7 +18,7 @@ from logeion.console.routes import Call
 from logeion.wire import apis
 from logeion.wire.errors import for_code
 
-from ..monitor.queries import Listing, Query
+from ..monitor.routes.queries import Listing, Query
 from .kafka import Kafka
 
 NODE_S = 5.0

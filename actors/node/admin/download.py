@@ -21,7 +21,7 @@ from logeion.wire.records import Record
 
 from ... import messages as m
 from ...runtime.cluster.permissions import READ, TOPIC
-from ..monitor.queries import LAST, Filter
+from ..monitor.routes.queries import LAST, Filter
 from .kafka import Kafka
 from .offsets import resolve_topic_partitions
 from .records import read_records

@@ -24,9 +24,9 @@ from logeion.console.routes import Call, HttpError
 from logeion.wire import errors
 
 from ... import messages as m
-from ..monitor.schemas_api import SchemasApi
+from ..monitor.routes.schemas_api import SchemasApi
+from ..monitor.routes.user_rights import UserRights
 from ..monitor.service import Monitor
-from ..monitor.user_rights import UserRights
 from .connections import UserCluster
 
 type Work[T] = Callable[[Cluster], Awaitable[T]]

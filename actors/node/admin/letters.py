@@ -19,7 +19,7 @@ from logeion.wire.letter_topics import default_dead_letter_topic
 
 from ...rules.queue_letters import TOPIC_KEY, topic_to_read_letters
 from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
-from ..monitor.queries import Limit, Query
+from ..monitor.routes.queries import Limit, Query
 from .kafka import Body, Kafka, Name
 
 # The most letters of one request, which has a deadline, and the most jobs that Node holds at a time.

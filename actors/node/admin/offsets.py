@@ -17,7 +17,7 @@ from logeion.console.routes import Call, HttpError
 from logeion.wire.errors import UnknownMemberIdError
 
 from ...runtime.cluster.permissions import DELETE, GROUP, READ, TOPIC
-from ..monitor.queries import LAST, Number
+from ..monitor.routes.queries import LAST, Number
 from .kafka import Body, Destroying, Kafka, Name, Partition
 
 Partitions = Annotated[str, Meta(pattern=r"\A[^:]{1,1000}(:[0-9]{1,9})?\Z")]

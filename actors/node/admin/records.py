@@ -16,7 +16,7 @@ from logeion.wire.records import Record
 
 from ... import messages as m
 from ...runtime.cluster.permissions import READ, TOPIC, WRITE
-from ..monitor.queries import Number
+from ..monitor.routes.queries import Number
 from .kafka import WITHIN_S, Body, Kafka, Name, Partition
 from .offsets import resolve_topic_partitions
 

@@ -16,7 +16,7 @@ from logeion.units import convert_settings
 from logeion.wire import apis
 
 from ...settings.resources import TOPIC, format_setting_change
-from ..monitor.queries import Query
+from ..monitor.routes.queries import Query
 from .kafka import Destroying, Kafka, Name, Partition, Value
 
 _SOURCES = {1: "topic", 2: "node (dynamic)", 3: "cluster", 4: "node", 5: "default"}

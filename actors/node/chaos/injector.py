@@ -22,7 +22,7 @@ from ...runtime.faults import node_faults
 from ...runtime.faults.debug_requests import raise_injected_crash
 from ...runtime.shell import Shell
 from ..machine.machine import NodeMachine
-from ..monitor.inspector import Inspector
+from ..monitor.tree.inspector import Inspector
 from ..repair.service import Repairs
 from .flip import inject_bit_flip
 from .targets import find_endangered_partition

@@ -31,7 +31,7 @@ from ...lanes.pool import LanePool
 from ...runtime.faults import node_faults
 from ...runtime.shell import Shell
 from ..machine.state import NodeState
-from ..monitor.inspector import Inspector
+from ..monitor.tree.inspector import Inspector
 from . import targets
 from .injector import ANSWER_FIRST_S, Injector
 

@@ -19,9 +19,9 @@ from logeion.wire.errors import InvalidConfigError, InvalidRequestError
 from ... import messages as m
 from ...lanes.errors import LaneError, RefusedError
 from ...runtime.cluster.permissions import ALTER_CONFIGS, CLUSTER, DESCRIBE
-from ..monitor.queries import Listing, Query, Text
+from ..monitor.routes.queries import Listing, Query, Text
+from ..monitor.routes.user_rights import UserRights
 from ..monitor.service import Monitor
-from ..monitor.user_rights import UserRights
 from .listing import FindingList
 from .source import RESOURCES, Viewer, read_mutes
 

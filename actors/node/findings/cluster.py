@@ -6,7 +6,7 @@ from logeion.findings.kinds import KINDS, STATES
 
 from ...runtime.cluster.permissions import Permissions
 from ...settings.config import Config
-from ..monitor.cluster_facts import ClusterFacts, ClusterGathering
+from ..monitor.figures.cluster_facts import ClusterFacts, ClusterGathering
 from ..monitor.service import Monitor
 from .cluster_rules import find_cluster_problems
 from .source import Found, Viewer, read_mutes

@@ -15,7 +15,7 @@ from logeion.wire.mirrors import STOPS
 
 from ...metadata.image import MetadataImage
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, GROUP, TOPIC
-from ..monitor.cluster_facts import ClusterFacts
+from ..monitor.figures.cluster_facts import ClusterFacts
 from .source import Viewer
 
 # The topics that get a finding of one kind each, and the partitions that a sentence names.

@@ -17,8 +17,8 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
 from ...runtime.cluster.permissions import READ, TOPIC
+from ..monitor.lag.verdicts import has_readable_letters
 from ..monitor.service import Monitor
-from ..monitor.verdicts import has_readable_letters
 from .failure_rules import LETTERS_MAX, NEW_MS, Letter, parse_letter, report_failing_jobs, report_letters
 from .source import Found, Viewer, is_copy
 

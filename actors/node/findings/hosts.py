@@ -6,7 +6,7 @@ from logeion.console.time_slices import Recent
 
 from ... import messages as m
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, READ, TOPIC
-from ..monitor.offsets import LOGS_S
+from ..monitor.lag.offsets import LOGS_S
 from ..monitor.service import Monitor
 from .cluster_rules import HIDDEN, hide_other_names
 from .source import Found, Viewer

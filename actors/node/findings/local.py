@@ -17,10 +17,10 @@ from ...runtime.files.reserve import headroom_bytes
 from ...settings.config import Config
 from ...settings.container import list_security_warnings
 from ..disk.room_maker import RoomMaker
-from ..monitor.blocking_limits import BlockingLimits
-from ..monitor.certificate_watch import CertificateWatch
-from ..monitor.cpu_watch import CpuWatch
 from ..monitor.service import Monitor
+from ..monitor.watches.blocking_limits import BlockingLimits
+from ..monitor.watches.certificate_watch import CertificateWatch
+from ..monitor.watches.cpu_watch import CpuWatch
 from .cluster_rules import report_full_disk
 from .disk_trend import SAMPLE_S, DeletionForecast, DiskSample, DiskTrend
 

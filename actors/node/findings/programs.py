@@ -16,9 +16,9 @@ from logeion.progress.facts import Member
 from ...lanes.lane import LaneError
 from ...messages import GroupPositions
 from ...runtime.cluster.permissions import READ, TOPIC
-from ..monitor.program_reports import ProgramReports, Reported
+from ..monitor.figures.program_reports import ProgramReports, Reported
+from ..monitor.lag.verdicts import Offsets
 from ..monitor.service import Monitor
-from ..monitor.verdicts import Offsets
 from .causes import Cause, explain_findings, format_error
 from .program_rules import (
     Problem,

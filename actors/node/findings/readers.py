@@ -10,16 +10,16 @@ from logeion.findings.finding import Finding
 from logeion.progress.findings import find_group_problems, find_queue_problems, report_deleted_jobs
 
 from ... import messages as m
-from ..monitor.events_api import SIFTED, list_events
-from ..monitor.rebalances import REBALANCE, REBALANCES_MS, find_rebalance_loops
-from ..monitor.service import Monitor
-from ..monitor.verdicts import (
+from ..monitor.events.rebalances import REBALANCE, REBALANCES_MS, find_rebalance_loops
+from ..monitor.lag.verdicts import (
     Offsets,
     assess_group_progress,
     assess_queue_progress,
     has_readable_letters,
     redact_verdicts_for_user,
 )
+from ..monitor.routes.events_api import SIFTED, list_events
+from ..monitor.service import Monitor
 from .source import Found, Viewer
 
 DELETED_JOBS_MS = 3_600_000

@@ -16,9 +16,9 @@ from logeion.findings.kinds import KINDS
 from ... import messages as m
 from ...metadata.image import MetadataImage
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC, TRANSACTIONAL_ID, Permissions
-from ..monitor.offsets import LOGS_S
+from ..monitor.lag.offsets import LOGS_S
+from ..monitor.lag.verdicts import Offsets
 from ..monitor.service import Monitor
-from ..monitor.verdicts import Offsets
 from .refusal_rules import explain_reader_finding, put_muted_clients_last, report_refusal
 from .source import Found, Viewer, read_mutes
 

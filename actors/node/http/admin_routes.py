@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from logeion.admin_api.access import Need
 from logeion.console.routes import BODY_MAX, Call, Route
 
-from ..monitor.schemas_api import SchemasApi
+from ..monitor.routes.schemas_api import SchemasApi
+from ..monitor.routes.user_rights import UserRights
 from ..monitor.service import Monitor
-from ..monitor.user_rights import UserRights
 
 if TYPE_CHECKING:
     from ..admin.kafka import Kafka

@@ -22,8 +22,8 @@ from logeion.wire.errors import ConfigError
 from ...gateway.port.passwords import Passwords
 from ...runtime.output.log_limit import LogLimit
 from ...settings.config import Config
+from ..monitor.routes.user_rights import UserRights
 from ..monitor.service import Monitor
-from ..monitor.user_rights import UserRights
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -18,17 +18,17 @@ from ..findings.source import Viewer, read_mutes
 from ..machine.figures import build_cluster_summary, cluster_metrics, node_metrics
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag_reasons
-from ..monitor.mirror_figures import describe_all_mirrors, mirror_metrics
-from ..monitor.offset_samples import (
+from ..monitor.figures.mirror_figures import describe_all_mirrors, mirror_metrics
+from ..monitor.figures.tier_figures import gather_tiering_reports, tier_metrics
+from ..monitor.lag.offset_samples import (
     groups_to_assess,
     offset_metrics,
     progress_metrics,
     queue_metrics,
     queue_progress_metrics,
 )
+from ..monitor.lag.verdicts import assess_group_progress, assess_queue_progress
 from ..monitor.service import Monitor
-from ..monitor.tier_figures import gather_tiering_reports, tier_metrics
-from ..monitor.verdicts import assess_group_progress, assess_queue_progress
 from ..repair.service import Repairs
 
 # Long enough for an election, and shorter than the timeout of the generated probe.

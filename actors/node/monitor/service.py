@@ -19,11 +19,11 @@ from ...metadata.image import Topic
 from ...runtime.shell import Shell
 from ...storage.remote_view import RemoteReads
 from ..machine.state import NodeState
-from .chronicle import Chronicle
-from .event_log import EventLog
+from .events.chronicle import Chronicle
+from .events.event_log import EventLog
 from .history import History
+from .lag.offsets import OffsetsGathering
 from .log_search import LogSearch
-from .offsets import OffsetsGathering
 from .peers import Peers
 
 LEADER_S = 2.0

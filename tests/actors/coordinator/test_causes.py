@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.node.monitor.chronicle import Chronicle
-from logeion.actors.node.monitor.events_api import list_events
-from logeion.actors.node.monitor.rebalances import LINES, PERIOD_MS, format_rebalance
+from logeion.actors.node.monitor.events.chronicle import Chronicle
+from logeion.actors.node.monitor.events.rebalances import LINES, PERIOD_MS, format_rebalance
+from logeion.actors.node.monitor.routes.events_api import list_events
 from logeion.actors.runtime.cluster.permissions import EVERYTHING
 from logeion.admin_api.shapes import Event
 

@@ -29,7 +29,7 @@ from logeion.actors.group_index.idle_groups import Survey, max_idle_groups
 from logeion.actors.group_index.index import GroupIndex
 from logeion.actors.group_index.watch import Facts
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
-from logeion.actors.node.monitor.chronicle import Chronicle
+from logeion.actors.node.monitor.events.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
 from logeion.client.letters.redrive import progress_group_id
 from logeion.log.steps import finish

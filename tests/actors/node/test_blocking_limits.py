@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.node.monitor.blocking_limits import BlockingLimits
+from logeion.actors.node.monitor.watches.blocking_limits import BlockingLimits
 from logeion.actors.runtime.cluster.limit_reports import LimitReports
 from logeion.actors.settings.memory import MIB, MemoryBudget
 

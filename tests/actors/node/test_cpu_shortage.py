@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from logeion import builds
-from logeion.actors.node.monitor.cpu_shortage import PERIOD_S, CpuShortage
+from logeion.actors.node.monitor.watches.cpu_shortage import PERIOD_S, CpuShortage
 from logeion.builds import support
 from tests.harness.broker import running_broker
 from tests.harness.command import run_logeion

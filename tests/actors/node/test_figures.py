@@ -7,9 +7,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from logeion.actors.messages import GroupPositions, LogEnds
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged, MetadataImage, PartitionChanged
 from logeion.actors.node.machine.figures import Figures, build_cluster_summary, cluster_metrics, node_metrics
-from logeion.actors.node.monitor import offset_samples
-from logeion.actors.node.monitor.offset_samples import offset_metrics
-from logeion.actors.node.monitor.verdicts import Offsets
+from logeion.actors.node.monitor.lag import offset_samples
+from logeion.actors.node.monitor.lag.offset_samples import offset_metrics
+from logeion.actors.node.monitor.lag.verdicts import Offsets
 from logeion.console.metrics import render_in_chunks
 from logeion.progress.verdict import NO_HISTORY
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition

@@ -4,8 +4,8 @@ import asyncio
 from unittest.mock import Mock
 
 from logeion.actors import messages as m
-from logeion.actors.node.monitor import lag_details
-from logeion.actors.node.monitor.verdicts import Offsets
+from logeion.actors.node.monitor.lag import lag_details
+from logeion.actors.node.monitor.lag.verdicts import Offsets
 from logeion.actors.transactions.machine import PAGE
 from tests.actors.gateway import gateway_world
 from tests.actors.transactions.test_machine import A, World, enlist, init

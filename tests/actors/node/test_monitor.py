@@ -15,9 +15,9 @@ from logeion.actors import messages as m
 from logeion.actors.lanes.lane import LaneError
 from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, TopicCreated
-from logeion.actors.node.monitor import event_log
-from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
-from logeion.actors.node.monitor.measured import Totals, event_metrics, partition_log_metrics
+from logeion.actors.node.monitor.events import event_log
+from logeion.actors.node.monitor.events.chronicle import KEPT, Chronicle
+from logeion.actors.node.monitor.figures.measured import Totals, event_metrics, partition_log_metrics
 from logeion.actors.node.monitor.peers import Peers
 from logeion.admin_api.shapes import Event
 from logeion.console.metrics import render_in_chunks

@@ -13,10 +13,10 @@ from logeion.actors import messages as m
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.lane import Lane, LaneListener, dial, socket_path
 from logeion.actors.lanes.stream import Frame
-from logeion.actors.node.monitor import offsets as module
-from logeion.actors.node.monitor.offsets import OffsetsGathering
+from logeion.actors.node.monitor.lag import offsets as module
+from logeion.actors.node.monitor.lag.offsets import OffsetsGathering
+from logeion.actors.node.monitor.lag.verdicts import Offsets
 from logeion.actors.node.monitor.peers import Peers
-from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.actors.rules.offsets_topic import group_index_socket_name
 from logeion.actors.runtime.system import System
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World

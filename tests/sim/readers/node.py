@@ -18,7 +18,7 @@ from logeion.actors.coordinator.records import (
 from logeion.actors.coordinator.tenure import describe_past
 from logeion.actors.group_index.watch import Facts, GroupWatch
 from logeion.actors.metadata.image import MetadataImage
-from logeion.actors.node.monitor.verdicts import Offsets, assess_group_progress, assess_queue_progress
+from logeion.actors.node.monitor.lag.verdicts import Offsets, assess_group_progress, assess_queue_progress
 from logeion.findings.finding import Finding
 from logeion.log.steps import Steps, finish
 from logeion.progress.facts import Fetch, Past

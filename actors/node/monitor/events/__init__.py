@@ -1,0 +1,1 @@
+"""The events of a node: which changes make one, which are kept, and their log lines."""

@@ -1,0 +1,1 @@
+"""What a node gathers for the console and for Prometheus."""

@@ -1,0 +1,1 @@
+"""The offsets of logs, groups and queues in the whole cluster, and the verdicts on their readers."""

@@ -1,0 +1,1 @@
+"""The actors of this host as people see them, with their last errors."""
