@@ -30,7 +30,7 @@ def measure(system: str, _round: int) -> Figures:
 
 
 def main() -> None:
-    options, origin = parser_for(__doc__, "plain-ack", "logeion-ack", "kafka").parse_args(), results.begin()
+    options, origin = parser_for(__doc__, "plain-ack", "logeion-ack", "kafka", "kafka-sync").parse_args(), results.begin()
     finish("start", origin, options, in_turn(options.systems, options.rounds, measure))
 
 

@@ -127,6 +127,13 @@ def test_the_readme_shows_a_failed_load_and_a_cold_kafka_and_each_commit(turn, c
     assert "abc1234 and def5678" in readme and "still took up to 20 %" in readme
 
 
+def test_the_readme_shows_kafka_with_our_guarantee_beside_its_default():
+    rounds = {system: [{"idle MiB": size, "first ack s": 1.0}] for system, size in (("kafka", 8), ("kafka-sync", 9))}
+    found = {"start": Result(Origin("", "abc1234", "compiled", "", MACHINE), {"rounds": 1}, rounds)}
+    readme = pages.block("headline", found)
+    assert "| Kafka, synced | Kafka, not synced (default) |" in readme and "MiB | 9.0 | 8.0 |" in readme
+
+
 def test_pauses_show_their_spread_and_how_many_faults_count():
     ours = [
         {f"{client} {role}": pause for client in ("confluent-kafka", "Logeion") for role in ("producer", "consumer")}

@@ -122,7 +122,7 @@ def fault_pauses(*clients: str) -> list[Figure]:
     ]
 
 
-# The README's rows. Its columns are the default settings of each system.
+# The README's rows. Its columns are the default settings of each system, and Kafka with our guarantee.
 HEADLINE = [
     *MAIN[:2],
     highest("ordinary-1"),
@@ -135,7 +135,7 @@ BY_KEY_LOADS = {
     "bad": "one in 1,000 is bad",
     "sending": "each sends a record",
 }
-DEFAULTS = {system: SYSTEMS[system] for system in ("plain-ack", "logeion-ack", "kafka")}
+HEADLINE_SYSTEMS = {system: SYSTEMS[system] for system in ("plain-ack", "logeion-ack", "kafka-sync", "kafka")}
 FIGURES = [
     *at_rates("ordinary-1", 2000, 10000),
     *(Figure("ordinary-1", name, f"waiting: {name}", "waiting") for name in ("records/s", "CPU µs a record")),
@@ -251,7 +251,7 @@ def of_step(step: str, found: Results) -> list[str]:
 def headline(found: Results) -> list[str]:
     if not (figures := measured(HEADLINE, found)):
         return []
-    results, shown = [found[figure.step] for figure in figures], medians(figures, DEFAULTS, found)
+    results, shown = [found[figure.step] for figure in figures], medians(figures, HEADLINE_SYSTEMS, found)
     notes = [method(*results), *describe_machines(results)]
     notes += [f'"{OVERLOADED.title()}": the system did not carry the whole load.'] * (OVERLOADED in shown)
     if (share := max(jit_shares(figures, found), default=0)) >= COLD_JIT_PERCENT:
