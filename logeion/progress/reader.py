@@ -222,7 +222,7 @@ class ReaderWatch:
             history.pace = trend.read_rate * partition.lag / self._backlog
             history.trend, history.falling_ms = trend.direction, _to_ms(trend.falling_s)
             history.catch_up_ms = trend.catch_up_ms(self._backlog)
-        elif partition.state == "away":
+        elif partition.state == "away" and now - partition.moved_at >= HALT_S:
             history.pace = 0.0
         # The next run does not help a reader that fails, or that has just been too slow.
         if partition.state == "away" and partition.attempts < 2 and not history.pace:

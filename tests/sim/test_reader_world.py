@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.progress import facts, habits, harm, verdict
-from tests.sim.reader_world import find_violation, run_seed
+from tests.sim.reader_world import find_violation, get_life, run_seed
 from tests.sim.readers import lives
 from tests.sim.readers.lives import LIVES
 
@@ -21,6 +21,11 @@ def seeds_of(tell, rounds=10):
 
 def test_a_few_readers_are_warned_of_their_losses_and_raise_no_false_alarm():
     assert not list(judge(range(0, len(LIVES), 9)))
+
+
+def test_a_replay_that_is_away_for_one_sample_before_a_new_coordinator_knows_its_pace_is_not_at_risk():
+    assert get_life(893).tell is lives.a_replay_that_gains
+    assert not list(judge([893]))
 
 
 @pytest.mark.second_tier
