@@ -54,6 +54,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.extras")
     config.pluginmanager.import_plugin("tests.collecting")
+    config.pluginmanager.import_plugin("tests.forks")
     config.stash[IMPORTED] = set()
     # Collecting the tests and simulating worlds make many objects and little garbage.
     gc.set_threshold(50_000)
@@ -90,15 +91,6 @@ def _four_cores() -> None:
     """Nodes keep their default settings, and so have one Gateway on every machine. Many tests kill or watch it."""
     if hasattr(os, "sched_getaffinity") and len(cores := sorted(os.sched_getaffinity(0))) > 4:
         os.sched_setaffinity(0, random.sample(cores, 4))
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _fork_server() -> Iterator[None]:
-    from tests.harness import command
-
-    command.fork_server = command.ForkServer()
-    yield
-    command.fork_server.close()
 
 
 def own_session() -> None:

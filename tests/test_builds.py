@@ -323,6 +323,7 @@ def test_developers_have_the_mypyc_that_builds():
 
 
 @pytest.mark.second_tier
+@pytest.mark.new_interpreter
 def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
     build = builds.choose_build()
     with running_broker(tmp_path) as broker:

@@ -21,6 +21,7 @@ from confluent_kafka import Producer
 from tests.cli.commands import logeion
 from tests.cli.terminals import at_terminal, hears_ctrl_c
 from tests.harness.broker import running_broker
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
 pytestmark = pytest.mark.second_tier
@@ -34,8 +35,7 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def run(bootstrap: str, *arguments: str, given: bytes = b"") -> tuple[int, bytes, str]:
-    command = [sys.executable, "-m", "logeion", *arguments, "-b", bootstrap]
-    done = subprocess.run(command, input=given, capture_output=True, timeout=40)
+    done = run_logeion(*arguments, "-b", bootstrap, given=given, timeout=40)
     return done.returncode, done.stdout, done.stderr.decode()
 
 

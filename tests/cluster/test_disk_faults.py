@@ -167,8 +167,8 @@ def offline(broker: Broker) -> str:
 
 def shown(broker: Broker) -> str:
     """What ``logeion actors`` says of the sick partition."""
-    command = [sys.executable, "-m", "logeion", "actors", "-b", broker.bootstrap, "-o", "json"]
-    rows = json.loads(subprocess.run(command, capture_output=True, text=True, check=True, timeout=20).stdout)
+    (done := run_logeion("actors", "-b", broker.bootstrap, "-o", "json")).check_returncode()
+    rows = json.loads(done.stdout)
     return str(next(row for row in rows if row["id"] == f"partition/{SICK}-0"))
 
 

@@ -23,7 +23,7 @@ from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import settle_topic
 
-pytestmark = pytest.mark.second_tier
+pytestmark = [pytest.mark.second_tier, pytest.mark.new_interpreter]
 
 
 class Piped(Broker):

@@ -23,7 +23,7 @@ from tests.harness.command import ANSWER_S, STOP_S, Command, gone, run_logeion
 from tests.harness.polling import until
 from tests.harness.raw_client import serves
 
-pytestmark = pytest.mark.second_tier
+pytestmark = [pytest.mark.second_tier, pytest.mark.new_interpreter]
 
 NODES = 3
 READY_S = 50.0

@@ -23,8 +23,11 @@ from tests.harness.polling import until
 READY_S = STOP_S = 60.0
 ANSWER_S = 20.0
 LOGEION = (sys.executable, "-m", "logeion")
-# These commands are only clients, so a fork can run them. tests/conftest.py sets the server.
-CLIENT_COMMANDS = {"cluster", "consume", "group", "job", "mirror", "program", "queue", "topic", "transaction"}
+# These commands start no process and run no code of the user, so a fork can run them. tests/forks.py sets the server.
+CLIENT_COMMANDS = {
+    *("acl", "actor", "actors", "backup", "chaos", "cluster", "consume", "group", "job", "log", "mirror", "mute"),
+    *("produce", "program", "queue", "quota", "tiering", "topic", "transaction", "tree", "user"),
+}
 fork_server: ForkServer | None = None
 
 
@@ -139,9 +142,11 @@ def gone(before: dict[int, str], seconds: float = ANSWER_S) -> None:
     until(lambda: all(title_of(pid) != title for pid, title in before.items()), seconds, f"no process left: {before}")
 
 
-def run_logeion(*arguments: str, given: str = "", timeout: float = 60.0) -> subprocess.CompletedProcess[str]:
-    """Runs a command to its end, as a shell does. ``given`` is its standard input."""
-    if CLIENT_COMMANDS.intersection(arguments[:1]) and not given and fork_server and fork_server.can_run():
-        return fork_server.run(arguments, timeout)
+def run_logeion(*arguments: str, given: str | bytes = "", timeout: float = 60.0) -> subprocess.CompletedProcess[Any]:
+    """Runs a command to its end, as a shell does. ``given`` is its standard input, and the output has its type."""
+    if CLIENT_COMMANDS.intersection(arguments[:1]) and fork_server and fork_server.can_run():
+        return fork_server.run(arguments, timeout, given)
     stdin: dict[str, Any] = {"input": given} if given else {"stdin": subprocess.DEVNULL}
-    return subprocess.run([*LOGEION, *arguments], capture_output=True, text=True, timeout=timeout, **stdin)
+    return subprocess.run(
+        [*LOGEION, *arguments], capture_output=True, text=isinstance(given, str), timeout=timeout, **stdin
+    )

@@ -15,7 +15,7 @@ from typing import Any
 
 from logeion.launcher import PROGRAM
 from tests.harness.cluster import Partition, View, view_at
-from tests.harness.command import READY_S, Command
+from tests.harness.command import READY_S, Command, run_logeion
 from tests.harness.ports import free_ports
 from tests.harness.tools import ROOT
 from tests.harness.wire_client import ask
@@ -153,8 +153,7 @@ class Served:
 
     def attempt(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """``logeion`` as a client of these nodes."""
-        command = [*PROGRAM, *arguments, "-b", self.bootstrap]
-        return subprocess.run(command, capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
+        return run_logeion(*arguments, "-b", self.bootstrap)
 
     def ask(self, *arguments: str, code: int = 0) -> str:
         """The output of ``logeion``, with its error where it must fail."""

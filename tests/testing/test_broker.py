@@ -19,7 +19,7 @@ from logeion.testing import Broker, Cluster, TopicFactory, running
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
-pytestmark = pytest.mark.second_tier
+pytestmark = [pytest.mark.second_tier, pytest.mark.new_interpreter]
 
 LIMIT_S = 30.0
 
