@@ -24,7 +24,8 @@ TESTS = [f"tests/client/test_{name}.py" for name in ("forks", "endings", "signal
 
 def fetch_python(version: str) -> Path:
     """The Python of an environment with the libraries that these tests need."""
-    return environment(f"processes-{version}", conda_forge(version), [*NEWEST, "celery", "gevent", "setuptools>=77"])
+    libraries = [*NEWEST, "celery", "gevent", "pytest-xdist", "setuptools>=77"]
+    return environment(f"processes-{version}", conda_forge(version), libraries)
 
 
 def install_source_tree(python: Path) -> None:
@@ -34,6 +35,7 @@ def install_source_tree(python: Path) -> None:
 
 def run_tests(python: Path) -> subprocess.CompletedProcess[str]:
     command = [python, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-m", "not release", *TESTS]
+    command += ["-n", "4", "--dist", "worksteal"]
     settings = os.environ | {"LOGEION_BUILD": "plain", "LOGEION_REQUIRE_ALL": "1"}
     # Runs that end together would both delete the old folders in pytest's shared directory, and one would fail.
     with tempfile.TemporaryDirectory() as folder:
