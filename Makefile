@@ -152,6 +152,10 @@ test-compiled: compile ## unit tests, clusters, foreign clients and faults, with
 test-processes: install ## forks, exits, pools and signals on the other supported Python (needs micromamba)
 	$(PY) -m tests.matrix.processes
 
+.PHONY: ci-seconds
+ci-seconds: $(VENV)/.for-tests ## run .ci/run, and keep the seconds of its steps and folders in bench/results (needs root)
+	$(PY) -m tests.ci_seconds
+
 .PHONY: long-tests
 long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
 	$(PY) -m tests.manual.downloads trino
@@ -281,7 +285,7 @@ securing: install ## secure a running cluster of three nodes under load
 	$(PY) -m tests.soak.securing
 
 .PHONY: upgrades
-upgrades: compile ## upgrade a cluster of each release under load, with wheels and the manual's steps; deploy members of 0.6.0 to this code and back
+upgrades: compile ## under load, roll from 0.6.0 and back, and upgrade 0.1.0 by a full stop; deploy members of 0.6.0 to this code and back
 	$(PY) -m pytest $(UPGRADE_TESTS)
 
 .PHONY: rolling

@@ -5,13 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from bench.figures import clients, faults, speed, width
+from bench.figures import ci, clients, faults, speed, width
 from bench.figures.text import Results
 from tests.harness.tools import ROOT
 
 PAGES = [ROOT / "README.md", ROOT / "docs/internals/performance.md", ROOT / "docs/internals/reliability.md"]
+PAGES += [ROOT / "CONTRIBUTING.md"]
 # Each function returns its paragraphs, or none if its results are missing.
 TABLES: dict[str, Callable[[Results], list[str]]] = speed.TABLES | clients.TABLES | width.TABLES | faults.TABLES
+TABLES |= ci.TABLES
 BLOCK = re.compile(r"<!-- figures: (\S+) -->(?:(?!<!-- figures).)*?<!-- /figures -->", re.DOTALL)
 
 
