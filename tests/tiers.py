@@ -14,6 +14,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable
 from pathlib import Path
+from types import FunctionType
 
 import pytest
 
@@ -28,6 +29,14 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if config.option.markexpr != FIRST_TIER or not collection_path.match("test_*.py"):
         return None
     return bool(MARKS_THE_FILE.search(collection_path.read_bytes())) or None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pycollect_makeitem(collector: pytest.Collector, obj: object) -> list[pytest.Item] | None:
+    """Nor does it make the thousands of cases of functions that are wholly in another."""
+    if collector.config.option.markexpr != FIRST_TIER or not isinstance(obj, FunctionType):
+        return None
+    return [] if {"second_tier", "release"} & {mark.name for mark in getattr(obj, "pytestmark", ())} else None
 
 
 def choose_cover(cases: list[set[Hashable]]) -> set[int]:

@@ -179,6 +179,7 @@ async def test_records_pass_a_full_window_to_show_that_the_handler_works(letters
         await until(lambda: len(letters.stored) == 3, 10)
 
 
+@pytest.mark.sparse("second_tier")
 @pytest.mark.parametrize(("among", "one_in"), [(5, 5), (6, 2), (60, 3), (600, 5), (10**9, 5), (10**9, 2)])
 @pytest.mark.parametrize("pause_s", [0.0, 0.2])
 @on_a_fake_clock

@@ -65,6 +65,7 @@ def objects(pieces, encoding=None):
 FORMS = pytest.mark.parametrize(("write", "load"), [(as_csv, cells), (as_json, objects)])
 
 
+@pytest.mark.sparse("second_tier")
 @FORMS
 @pytest.mark.parametrize("seed", range(len(WORDS)))
 def test_records_and_notes_are_the_same_however_the_file_is_saved_and_cut(write, load, seed):
@@ -135,6 +136,7 @@ def test_a_letter_that_comes_too_late_for_the_guess_is_shown(write, load):
     assert load(cut(data, 65_521)) == (found, [first, later])
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("end", [b"\n", b""])
 def test_memory_does_not_grow_with_the_file(end):
     transcoder, piece = Transcoder(None, lambda line: True, []), b"x" * 2**18 + end

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from typing import Any
 from unittest.mock import Mock
 
@@ -174,7 +175,7 @@ def test_a_member_is_described_with_the_partitions_that_it_has_not_released() ->
 
 @pytest.mark.parametrize(("others", "events"), [(1, 2_000), (1_500, 2), (12, 500)])
 def test_the_rebalances_of_other_groups_push_out_none_of_a_services(others: int, events: int) -> None:
-    chronicle = Chronicle(1, lambda: 0, lambda event: None)
+    chronicle = Chronicle(1, itertools.count().__next__, lambda event: None)
     for name, count in [("billing", 20), *((f"report-{number}", events) for number in range(others))]:
         for generation in range(count):
             caused = m.RebalanceCaused(group=name, generation=generation, cause="left", member_id="m" * 50, host="h")
