@@ -147,7 +147,7 @@ def test_ctrl_c_ends_a_follower_with_130_and_no_traceback(bootstrap: str) -> Non
 @pytest.mark.parametrize(
     "flags",
     [
-        ["--lines", "1000"],
+        pytest.param(["--lines", "1000"], marks=pytest.mark.release),
         pytest.param(["--lines", "20000"], marks=pytest.mark.release),
         ["--lines", "1000", "--kill", "node"],
     ],

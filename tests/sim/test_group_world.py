@@ -13,11 +13,14 @@ from tests.sim.clients.members import ClassicMember, ConsumerMember
 from tests.sim.group_world import PROTOCOLS, Violated, World, run_seed
 from tests.sim.stage import SEED
 
+SEEDS = pytest.mark.parametrize("seeds", [15, pytest.param(40, marks=pytest.mark.release)])
+
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_no_seed_breaks_an_invariant(protocol: str) -> None:
-    for seed in range(40):
+@SEEDS
+def test_no_seed_breaks_an_invariant(protocol: str, seeds: int) -> None:
+    for seed in range(seeds):
         run_seed(seed, protocol=protocol)
 
 
@@ -92,10 +95,11 @@ class Rolling(World):
 
 
 @pytest.mark.second_tier
-def test_a_rolling_restart_expels_nobody() -> None:
+@SEEDS
+def test_a_rolling_restart_expels_nobody(seeds: int) -> None:
     changes = 0
-    for seed in range(40):
+    for seed in range(seeds):
         world = Rolling(seed)
         world.run()
         changes += world.changes
-    assert changes > 80
+    assert changes > 2 * seeds

@@ -14,6 +14,7 @@ from logeion.client.handlers.mailboxes import Mailboxes
 from logeion.client.handlers.retries import Retries
 from logeion.client.handlers.sends import HandlerSends
 from logeion.client.work import Work
+from tests.harness.tools import marked
 from tests.sim import retry_world
 from tests.sim.handler_world import run_seed
 from tests.sim.outputs import has_sends
@@ -90,8 +91,9 @@ def test_with_safe_a_failed_send_that_counts_as_finished_is_found(monkeypatch):
 
 
 @pytest.mark.second_tier
-def test_with_safe_each_bad_record_and_no_good_one_becomes_a_letter():
-    for seed in range(30):
+@pytest.mark.parametrize("seeds", [10, pytest.param(30, marks=pytest.mark.release)])
+def test_with_safe_each_bad_record_and_no_good_one_becomes_a_letter(seeds):
+    for seed in range(seeds):
         retry_world.run_seed(seed)
 
 
@@ -132,10 +134,12 @@ SUITS = {
     "a list is trusted after a reset": lambda world: "reset" in world.acts and world.hit_share < 1,
     "a list is trusted after a truncation": lambda world: "truncate while away" in world.acts and world.hit_share < 1,
 }
+# These take the longest search.
+RAREST = {"no share of keys is an outage", "a list is trusted after a truncation"}
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("bug", PLANTED_WITH_SAFE)
+@pytest.mark.parametrize("bug", marked(pytest.mark.release, PLANTED_WITH_SAFE, but=PLANTED_WITH_SAFE.keys() - RAREST))
 def test_a_planted_bug_of_retries_is_found(bug, monkeypatch):
     owner, name, planted, symptom = PLANTED_WITH_SAFE[bug]
     monkeypatch.setattr(owner, name, planted)

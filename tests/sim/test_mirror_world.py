@@ -7,7 +7,6 @@ import pytest
 from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.mirror_world import MirrorWorld
 
-SEEDS = 70
 FAULTS = {
     *("truncation", "recreation", "deletion", "expiry", "restart_source", "elect_at_source", "trim_source"),
     *("retention", "kill_mirror", "stall_mirror", "pause_mirror", "actor_dies", "host_is_replaced"),
@@ -23,11 +22,12 @@ REACHED = {
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(SEEDS_TIMEOUT_S)
-def test_no_seed_breaks_a_rule_of_mirrors() -> None:
-    report = run_until_reached(MirrorWorld, SEEDS, REACHED | FAULTS)
+@pytest.mark.parametrize("seeds", [25, pytest.param(70, marks=pytest.mark.release)])
+def test_no_seed_breaks_a_rule_of_mirrors(seeds: int) -> None:
+    report = run_until_reached(MirrorWorld, seeds, REACHED | FAULTS)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
-    assert report.gateways["copied"] > 5 * SEEDS
+    assert report.gateways["copied"] > 5 * seeds
     assert REACHED - set(report.gateways) == set()
     assert FAULTS - set(report.faults) == set()
 

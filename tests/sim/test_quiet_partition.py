@@ -261,6 +261,7 @@ def quiet_stage(seed: int, configs: dict[str, str]) -> Iterator[QuietStage]:
         assert stage.crashes == []
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.parametrize("kind", ["compacted", "tiered"])
 def test_a_new_reader_gets_what_the_log_holds_after_each_step(kind: str, seed: int) -> None:

@@ -81,6 +81,7 @@ def copier(scene: Scene, inputs: str = "a") -> tuple[streams.Processor, list[Top
     return processor, sources, sink
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("how", ["whole", "without groups", "interrupted"])
 @pytest.mark.usefixtures("either_way")
 def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
