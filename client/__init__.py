@@ -14,8 +14,6 @@ This package is the asyncio core. Most programs use ``logeion`` (blocking) or ``
 from __future__ import annotations
 
 import importlib
-import sys
-from types import ModuleType
 from typing import TYPE_CHECKING
 
 if __name__ == "client":
@@ -62,28 +60,3 @@ if not TYPE_CHECKING:
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *_HOMES})
-
-
-class _MovedModule(ModuleType):
-    """A pickle names the module of each class. Up to release 0.2.0 the modules of some values had no folder."""
-
-    def __init__(self, folder: str, name: str) -> None:
-        super().__init__(f"{__name__}.{name}")
-        self._home = f"{__name__}.{folder}.{name}"
-
-    def __getattr__(self, name: str) -> object:
-        if not name[:1].isupper():  # no class: tools such as freezegun ask each module for their own names
-            raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(self._home), name)
-
-
-for _folder, _name in (
-    ("admin", "access"),
-    ("admin", "groups"),
-    ("admin", "transaction_info"),
-    ("net", "addresses"),
-    ("net", "metadata"),
-    ("producer", "deliveries"),
-    ("producer", "transaction_offsets"),
-):
-    sys.modules[f"{__name__}.{_name}"] = _MovedModule(_folder, _name)

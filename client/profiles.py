@@ -68,8 +68,6 @@ def connection_settings(source: str, properties: Mapping[str, str], *, strict: b
             config["bootstrap.servers"] = bootstrap
         if path := config.pop(TOKEN_FILE, None):
             config["sasl.oauth.token.provider"] = _TokenFile(expand_user_path(path))
-        if not strict and not config.get("max.request.size", "").isdecimal():
-            config.pop("max.request.size", None)  # earlier releases have accepted any value here
         known = ClientSettings.__annotations__
         unread = {key: config.pop(key) for key in list(config) if not strict and key.replace(".", "_") not in known}
         settings = validate_settings(ClientSettings, {}, config)

@@ -33,7 +33,6 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     registry_port: int | None = None
     bind: list[str] | None = None
     advertise: str | None = None
-    default_advertise: str | None = None
     image_command: bool = False
     data: Path | None = None
     fresh: bool = False
@@ -52,7 +51,6 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             ("--registry-port", self.registry_port),
             *(("--bind", address) for address in self.bind or []),
             ("--advertise", self.advertise),
-            ("--default-advertise", self.default_advertise),
             ("--config", self.config_file),
             ("--data", data or self.data),
             ("--ready-file", self.ready_file),
@@ -80,8 +78,6 @@ def settings_from_flags(options: Options) -> dict[str, object]:
 def load_settings(options: Options, defaults: Mapping[str, object] | None = None, nodes: int = 1) -> Loaded:
     """The settings in force with these flags, this process's environment and the file. Raises ``StartError``."""
     defaults = {"chaos.enabled": not options.guarded, **(defaults or {})}
-    if options.default_advertise:
-        defaults["listeners.advertise"] = options.default_advertise
     try:
         return load_config_with_image_layers(
             options.config_file,

@@ -33,6 +33,8 @@ FILE_BYTES_MAX, DEPTH_MAX = 4 << 20, 100
 _DEEP_KEY = rf"""(?:\.[ \t]*+(?:[\w-]++|"[^"\\\n]*+(?:\\.[^"\\\n]*+)*"|'[^'\n]*+')[ \t]*+){{{DEPTH_MAX}}}"""
 # A password is before the host. An @ after the host and its port belongs to the path.
 _URL_WITH_PATH = r"\w+://(\[[^/@]*\]|[^/@:]+)(:\d+)?/"
+# The nearest name would mislead: frame_bytes with the value of first_frame_bytes refuses ordinary requests.
+_REMOVED = ("node.spares", "limits.first_frame_bytes")
 
 
 class Loaded(msgspec.Struct, frozen=True):
@@ -191,6 +193,8 @@ def _reject_unknown_settings(layer: Mapping[str, Any], where: str) -> None:
             )
         known = _field_types(section)
         for key in values:
+            if f"{section}.{key}" in _REMOVED:
+                raise ConfigError(f"{where}: the setting {section}.{key} is gone, and had no effect: delete it")
             if key not in known:
                 hint = hints.node_setting_hint(f"{section}.{key}", values[key]) or _did_you_mean(key, known)
                 raise ConfigError(f"{where}: unknown setting {section}.{key}{hint}")
@@ -259,10 +263,6 @@ def _validate_semantics(config: Config, origins: Mapping[str, str]) -> None:
         )
     for key, remedy in config.tiering.find_invalid_settings():
         raise ConfigError(f"{origins[f'tiering.{key}']}: tiering.{key}: {remedy}")
-    if config.limits.first_frame_bytes > config.limits.frame_bytes:
-        raise ConfigError(
-            f"{origins['limits.first_frame_bytes']}: limits.first_frame_bytes is above limits.frame_bytes"
-        )
     if config.groups.min_session_timeout_ms > config.groups.max_session_timeout_ms:
         raise ConfigError(
             f"{origins['groups.min_session_timeout_ms']}: groups.min_session_timeout_ms is above "

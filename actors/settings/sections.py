@@ -32,8 +32,6 @@ class NodeSection(Section, frozen=True, kw_only=True):
     """The node's memory budget. Requests in flight, fetches from the disk, caches and compaction get shares of it. 0:
     the memory limit of the container or service, else the machine's memory. The nodes of ``logeion up -n`` divide
     that."""
-    spares: Annotated[int, Meta(ge=-1, le=64)] = -1
-    """Accepted for older files; has no effect."""
     hung_ms: Milliseconds = 2_000
     """A node agent or Supervisor that is silent for this long and uses no CPU is killed and restarted. One that
     computes gets ten times as long. 0: never, which suits a debugger. Waiting for a CPU or a disk does not count,
@@ -161,8 +159,6 @@ class LimitsSection(Section, frozen=True, kw_only=True):
 
     frame_bytes: Bytes = 104_857_600
     """The largest request (Kafka's ``socket.request.max.bytes``)."""
-    first_frame_bytes: Bytes = 16_384
-    """Has no effect, but must not be above ``frame_bytes``."""
     in_flight_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 0
     """A connection is not read while it has more than this many bytes in flight. 0: a quarter of its Gateway's share of
     ``node.memory_bytes`` for requests, at most 128 MiB. A value above that share raises the share. The limit falls

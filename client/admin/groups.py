@@ -20,7 +20,6 @@ from logeion.wire.errors import (
 
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
-from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
 from ..errors import error_from_code
 from ..net.cluster import Cluster
 from ..permissions import add_missing_permission

@@ -463,8 +463,6 @@ class Subscriber[K, V]:
         """
         return self._handout.iter_records()
 
-    here = fetched  # the name in earlier releases
-
     def take(self) -> Record[K, V] | None:
         """Internal: the next record that is already fetched, or None: then call ``fill``.
 

@@ -107,12 +107,6 @@ class Admin:
         """
         return self._run(self._core.redrive(name, source=source, to=to, limit=limit, dry_run=dry_run))
 
-    def redrive_queue(
-        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
-    ) -> Redriven:
-        """The same as ``redrive``."""
-        return self._run(self._core.redrive_queue(name, to=to, limit=limit, dry_run=dry_run))
-
     def create_topic(
         self,
         name: TopicName,

@@ -64,9 +64,3 @@ class Admin(admin.Admin):
         topic = await find_letters_topic(self, name) if source is None else topic_name_of(source)
         letters = await describe_letter_source(self, name, topic)
         return await Redrive(self._cluster, letters, to).run(limit, dry_run=dry_run)
-
-    async def redrive_queue(
-        self, name: str, *, to: TopicName | None = None, limit: int | None = None, dry_run: bool = False
-    ) -> Redriven:
-        """The same as ``redrive``."""
-        return await self.redrive(name, to=to, limit=limit, dry_run=dry_run)

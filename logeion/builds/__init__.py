@@ -167,10 +167,6 @@ def load_for_client(name: str) -> ModuleType | None:
     return module
 
 
-def load_decoder() -> None:
-    """A running program of release 0.4.0 calls this after a newer release was installed. It keeps its plain decoder."""
-
-
 def describe_build() -> str:
     """The build that this process has loaded, else that of a node that starts now."""
     try:

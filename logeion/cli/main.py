@@ -61,8 +61,6 @@ COMMANDS = {
     "completion": ("logeion.cli.completion", "Print the script for completion in bash, zsh or fish."),
     "demo": ("logeion.cli.node.demo", "Publish Python's standard library, kill a leader, and count what is lost."),
 }
-# An earlier name, which keeps working -> today's name.
-EARLIER_NAMES = {"job": "program"}
 
 # The exception that click (since 8.2) raises for a command without its subcommand. Its message is the help text.
 _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
@@ -71,7 +69,6 @@ _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
 @click.group(
     cls=LazyGroup,
     table=COMMANDS,
-    earlier_names=EARLIER_NAMES,
     epilog=format_examples("First steps", FIRST_STEPS.strip().splitlines()),
     context_settings={"help_option_names": ["-h", "--help"]},
 )

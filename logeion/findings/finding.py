@@ -33,17 +33,16 @@ class Finding(msgspec.Struct, frozen=True, gc=False):
 
 
 def finding_to_json(finding: Finding) -> dict[str, object]:
-    """The finding for JSON. ``next`` is its command as a line for a shell. Older commands read only ``reader``."""
+    """The finding for JSON. ``next`` is its command as a line for a shell."""
     return {
         **msgspec.structs.asdict(finding),
-        "reader": "queue" if finding.subject == "queue" else "group",
         "next": format_command(finding.command) if finding.command else "",
     }
 
 
 def findings_from_json(rows: Iterable[dict[str, object]]) -> list[Finding]:
-    """The findings in a node's answer. An older node tells only ``reader``."""
-    return [msgspec.convert({"subject": row.get("reader", "group"), **row}, Finding) for row in rows]
+    """The findings in a node's answer."""
+    return [msgspec.convert(row, Finding) for row in rows]
 
 
 def sort_by_urgency(findings: Iterable[Finding]) -> list[Finding]:

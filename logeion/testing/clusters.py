@@ -238,9 +238,6 @@ class Cluster(Running):
             Order(verb=fault, targets=[str(number) for number in (node, *more)], **{"seconds": LASTING_S, **amounts})
         )
 
-    # The name in release 0.2.0.
-    inflict = inject
-
     def flip(self, target: Actor) -> None:
         """Flips a bit in the log of this leader or follower, which its node then repairs from the other replicas.
 

@@ -33,8 +33,8 @@ def test_flags_win_over_the_environment_that_over_the_file_that_over_the_default
     assert loaded.origins["node.id"] == "default"
 
 
-def test_the_number_of_spares_of_earlier_releases_is_accepted(tmp_path: Path) -> None:
-    assert load_config(write(tmp_path, "[node]\nspares = 2\n")).config.node.spares == 2
+def test_a_small_limit_of_frames_is_accepted(tmp_path: Path) -> None:
+    assert load_config(write(tmp_path, "[limits]\nframe_bytes = 100\n")).config.limits.frame_bytes == 100
 
 
 def test_every_setting_has_an_origin() -> None:
@@ -64,7 +64,8 @@ def test_settings_travel_as_bytes() -> None:
         ('[topics.configs]\n"remote.storage.enable" = "true"\n', ["topics.configs", "cannot be a default"]),
         ("[listeners]\nbind = []\n", ["listeners.bind"]),
         ('[listeners]\nadvertise = "host:port"\n', ["listeners.advertise", "port"]),
-        ("[limits]\nframe_bytes = 100\n", ["first_frame_bytes"]),
+        ("[node]\nspares = 2\n", ["node.toml", "node.spares", "delete it"]),
+        ("[limits]\nfirst_frame_bytes = 16384\n", ["node.toml", "limits.first_frame_bytes", "delete it"]),
         ("[groups]\nmin_session_timeout_ms = 9000000\n", ["min_session_timeout_ms"]),
         ('[cluster]\nvoters = ["1@a:5", "b:5"]\n', ["cluster.voters", "'b:5'", "ID@HOST:PORT"]),
         ('[cluster]\nvoters = ["x@a:5"]\n', ["cluster.voters", "ID@HOST:PORT"]),

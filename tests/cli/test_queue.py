@@ -110,8 +110,8 @@ def test_dead_letters_go_back_whole_and_once(bootstrap: str, client: Client, cop
     records(client, letters, 4)
     assert as_json(bootstrap, "queue", "redrive", name) == {"queue": name, "done": False, "sent": {name: 3}, "empty": 0}
     assert as_json(bootstrap, "queue", "redrive", name, "-n", "1", "--yes")["sent"] == {name: 1}
-    assert client.admin.redrive_queue(name).sent == {name: 2}
-    assert client.admin.redrive_queue(name).sent == {}
+    assert client.admin.redrive(name).sent == {name: 2}
+    assert client.admin.redrive(name).sent == {}
     with client.queue(name, group=name, max_jobs=3) as queue:
         again = sorted((job.value, job.key, job.headers) for job in (next_job(queue) for _ in range(3)))
     marked = ("logeion.redrive.group", name.encode())
@@ -130,15 +130,15 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
     async def meanwhile(redrive: Redrive, *arguments: object) -> object:
         monkeypatch.setattr(Redrive, "_resend_dead_letters", send)
         async with aio.connect(bootstrap) as other:
-            assert (await other.admin.redrive_queue(name, dry_run=True)).sent == {name: 3}
+            assert (await other.admin.redrive(name, dry_run=True)).sent == {name: 3}
             with pytest.raises(ClientError, match=r"another redrive of queue .* is running") as refused:
-                await other.admin.redrive_queue(name, to=retries)
+                await other.admin.redrive(name, to=retries)
             refusals.append(refused)
         return await send(redrive, *arguments)
 
     monkeypatch.setattr(Redrive, "_resend_dead_letters", meanwhile)
-    assert client.admin.redrive_queue(name, to=retries).sent == {retries: 3} and refusals
-    assert client.admin.redrive_queue(name, to=retries).sent == {}
+    assert client.admin.redrive(name, to=retries).sent == {retries: 3} and refusals
+    assert client.admin.redrive(name, to=retries).sent == {}
     assert [record.value for record in records(client, retries, 3)] == [b"a", b"b", b"c"]
 
 
@@ -151,7 +151,7 @@ def test_a_redrive_works_where_the_broker_wants_longer_sessions(
         letters = keep_dead_letters(client, name, copies=True)
         reject(client, name, name, 1)
         records(client, letters, 1)
-        assert [client.admin.redrive_queue(name).sent for _ in range(2)] == [{name: 1}, {}]
+        assert [client.admin.redrive(name).sent for _ in range(2)] == [{name: 1}, {}]
 
 
 @pytest.mark.parametrize("beats", [True, False])
@@ -247,9 +247,9 @@ def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, clie
     records(client, letters, 4)
     for _ in range(2):
         with pytest.raises(ClientError, match=rf"offset 2 cannot be sent.*-t {letters}:0 --to-offset 3"):
-            client.admin.redrive_queue(name, to=small)
+            client.admin.redrive(name, to=small)
     client.admin.commit_group_offsets(f"logeion-redrive-{name}", {TopicPartition(letters, 0): 3})
-    assert client.admin.redrive_queue(name, to=small).sent == {small: 1}
+    assert client.admin.redrive(name, to=small).sent == {small: 1}
     assert [record.value for record in records(client, small, 3)] == [b"a", b"b", b"c"]
 
 
@@ -302,7 +302,7 @@ def test_the_newest_letters_are_found_behind_those_of_another_queue(client: Clie
     reject(client, name, name, 3)
     records(client, letters, 3)
     reject(client, stranger, stranger, 9)
-    client.admin.redrive_queue(name, limit=2)
+    client.admin.redrive(name, limit=2)
     found = client.admin.dead_letters(name, limit=2)
     assert [(row.topic, row.letter_offset, row.redriven) for row in found] == [(name, 2, False), (name, 1, True)]
 
@@ -327,6 +327,6 @@ def test_a_redrive_that_a_deletion_overtakes_sends_what_it_has_read_and_the_next
     monkeypatch.setattr("logeion.client.consumer.scan.FETCH_BYTES", 1)  # one letter in each fetch
     monkeypatch.setattr(Scan, "_fetch_batches", overtaken)
     with pytest.raises(ClientError, match=r"(?s)deleted meanwhile.*redrive again"):
-        client.admin.redrive_queue(name, to=target)
-    assert client.admin.redrive_queue(name, to=target).sent == {target: 1}
+        client.admin.redrive(name, to=target)
+    assert client.admin.redrive(name, to=target).sent == {target: 1}
     assert [record.value for record in records(client, target, 2)] == [b"a", b"c"]

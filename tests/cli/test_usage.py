@@ -41,15 +41,6 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
     assert f"  logeion {command}" in out, "an example"
 
 
-def test_job_is_an_earlier_name_of_program(capsys: pytest.CaptureFixture[str]) -> None:
-    for below in ([], ["ls"], ["restart"], ["pause"], ["resume"], ["scale"]):
-        code, out, _ = run("job", *below, "--help", capsys=capsys)
-        assert code == 0 and out.startswith("Usage: logeion job ")
-        assert out.replace("logeion job", "logeion program") == run("program", *below, "--help", capsys=capsys)[1]
-    commands, _, earlier = run("--help", capsys=capsys)[1].partition("\nEarlier names:\n")
-    assert "\n  job " not in commands and earlier.startswith("  job  The same as `program`.\n")
-
-
 @pytest.mark.parametrize("line", (FIRST_STEPS.strip() + EXAMPLES).splitlines())
 def test_every_example_is_a_valid_command(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

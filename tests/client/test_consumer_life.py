@@ -390,14 +390,13 @@ def test_a_rebalance_and_a_close_wait_for_commit_async_in_on_revoked(node, clien
 # Pauses and seeks
 
 
-def test_kafka_pythons_pause_and_resume_of_no_partitions_do_nothing(node, name, caplog):
+def test_kafka_pythons_pause_and_resume_of_no_partitions_do_nothing(node, name):
     with Compat(node, name, "eager") as reader:
         reader.take(1)
         reader.consumer.pause(tp := TopicPartition(name, 0))
-        for call in (reader.consumer.pause, reader.consumer.resume, reader.consumer.resume):
+        for call in (reader.consumer.pause, reader.consumer.resume):
             call()
             assert reader.consumer.paused() == {tp}
-    assert caplog.text.count("resume(*consumer.paused())") == 1
 
 
 @pytest.mark.sparse("release")

@@ -124,28 +124,6 @@ def test_records_and_what_became_of_them_survive(way: str) -> None:
         assert again == value and type(again) is type(value)
 
 
-@pytest.mark.parametrize(
-    ("module", "names"),
-    [
-        ("access", "User Quota"),
-        ("acls", "Acl"),
-        ("addresses", "Address"),
-        ("admin", "ClusterInfo ConfigValue"),
-        ("deliveries", "RecordMetadata"),
-        ("errors", "ConnectError"),
-        ("groups", "CommittedOffset GroupInfo GroupListing GroupMember"),
-        ("metadata", "PartitionInfo TopicInfo"),
-        ("positions", "Start TopicPartition"),
-        ("topics", "Record Topic DecodeError"),
-        ("transaction_info", "HangingTransaction ProducerInfo TransactionInfo TransactionListing"),
-        ("transaction_offsets", "GroupIdentity"),
-    ],
-)
-def test_the_classes_that_pickles_of_earlier_releases_name_are_found(module: str, names: str) -> None:
-    for name in names.split():
-        assert pickle.loads(f"clogeion.client.{module}\n{name}\n.".encode()).__name__ == name
-
-
 @pytest.mark.parametrize("way", WAYS)
 def test_topics_survive_with_their_types(way: str) -> None:
     orders = WAYS[way](logeion.Topic("orders", key=str, value=Order, codec="msgpack", on_decode_error="dead-letter:d"))

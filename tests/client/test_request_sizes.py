@@ -10,6 +10,7 @@ import pytest
 
 from logeion.cli.kit import common, profiles
 from logeion.client.aio.connecting import build_cluster
+from logeion.errors import ConfigError
 from logeion.wire import apis
 from logeion.wire.codec import encode_request
 from tests.client.test_producer import FakeBroker, run
@@ -77,11 +78,14 @@ def test_a_producer_has_the_limit_of_its_connection_unless_it_has_its_own() -> N
         assert (max(broker.requests)[0] <= LIMIT) is is_limited
 
 
-@pytest.mark.parametrize(("written", "limit"), [("3000", LIMIT), ("1MB", None)])
-def test_a_profile_gives_its_limit_to_programs_and_commands(
-    written: str, limit: int | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (path := tmp_path / "client.properties").write_text(f"max.request.size={written}\n")
-    assert build_cluster("127.0.0.1:1", None, {"profile": path}).settings.get("max_request_size") == limit
-    monkeypatch.setattr(profiles, "current_profile", lambda: profiles.Profile(str(path), {"max.request.size": written}))
-    assert common.create_cluster_client("127.0.0.1:1", 1.0).settings.get("max_request_size") == limit
+def test_a_profile_gives_its_limit_to_programs_and_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (path := tmp_path / "client.properties").write_text("max.request.size=3000\n")
+    assert build_cluster("127.0.0.1:1", None, {"profile": path}).settings.get("max_request_size") == LIMIT
+    monkeypatch.setattr(profiles, "current_profile", lambda: profiles.Profile(str(path), {"max.request.size": "3000"}))
+    assert common.create_cluster_client("127.0.0.1:1", 1.0).settings.get("max_request_size") == LIMIT
+
+
+def test_a_profile_with_a_limit_that_is_no_number_is_refused(tmp_path: Path) -> None:
+    (path := tmp_path / "client.properties").write_text("max.request.size=1MB\n")
+    with pytest.raises(ConfigError, match=r"client\.properties.*max.request.size"):
+        build_cluster("127.0.0.1:1", None, {"profile": path})

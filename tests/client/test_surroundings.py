@@ -65,8 +65,7 @@ def test_a_node_is_plain_after_any_error_of_the_compiled_library(monkeypatch):
     assert str(builds.choose_build()) == "plain (the compiled code cannot be loaded: damaged)"
 
 
-def test_the_loaders_that_running_programs_of_earlier_releases_call_remain():
-    assert builds.load_decoder() is None
+def test_a_plain_client_loads_no_compiled_code():
     assert builds.load_for_client(builds.DECODER) is builds.load_for_client(builds.ENCODER) is None
 
 

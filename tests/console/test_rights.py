@@ -462,7 +462,7 @@ ACTS = {
     ),
     "/api/queue/redrive": Act(
         {"name": "ours-queue", "to": SCRATCH},
-        lambda client: client.admin.redrive_queue("ours-queue", to=SCRATCH),
+        lambda client: client.admin.redrive("ours-queue", to=SCRATCH),
         _sequence,
         _with_letter,
         "redrive",

@@ -104,7 +104,6 @@ def test_one_more_host_gets_the_files_that_it_would_have_had(kind: str, last: st
     run("generate", *kind.split(), "a", "b", last, new, "--out", whole, "--registry-port", 8081)
     for path in (grown / "node-3.toml", whole / "node-4.toml"):
         path.write_text(path.read_text() + '[log]\nformat = "json"\n')
-    (grown / "push.sh").unlink(missing_ok=True)
     assert "--onto 4" in run("generate", kind.split()[0], "--add", new, "--out", grown)
     assert {path.name for path in grown.rglob("*")} == {path.name for path in whole.rglob("*")}
     for name in {"node-4.toml", "node-4.files", "inventory.ini", "compose.yaml"} & {p.name for p in whole.iterdir()}:

@@ -24,7 +24,7 @@ READY_S = STOP_S = 60.0
 ANSWER_S = 20.0
 LOGEION = (sys.executable, "-m", "logeion")
 # These commands are only clients, so a fork can run them. tests/conftest.py sets the server.
-CLIENT_COMMANDS = {"cluster", "consume", "group", "job", "mirror", "program", "queue", "topic", "transaction"}
+CLIENT_COMMANDS = {"cluster", "consume", "group", "mirror", "program", "queue", "topic", "transaction"}
 fork_server: ForkServer | None = None
 
 

@@ -182,7 +182,7 @@ def test_a_job_keeps_its_trace_through_retries_and_a_redrive(client: Client, wat
             job.reject().result()
         records(client, letters, 1)
         with watch.span("operator"):
-            client.admin.redrive_queue(name)
+            client.admin.redrive(name)
         with next_job(queue):
             inside = current()
     attempts = watch.ended(f"process {name}", 4)

@@ -48,7 +48,6 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
         for line, shown in {
             "program ls": r"billing +running +1 +1/1 +0",
             "program ls billing": rf"billing\.here\.0 +running +{pid} +0",
-            "job ls": r"billing +running +1 +1/1 +0",
             "tree billing": r"program billing on here +running\n└ billing\.here\.0 +running +0",
             "top --once -i 0.5": r"PROGRAM +RUNNING +RESTARTS .* STATE\nbilling +1/1 +0 .* running",
         }.items():
@@ -59,9 +58,8 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
     # The stop may come before the loop has asked for the next record.
     assert sum(client.admin.group_offsets("billing").values()) in (last, last + 1)
     assert json.loads(says(broker.bootstrap, "program ls billing -o json"))["state"] == "stopped"
-    assert says(broker.bootstrap, "job ls -o json") == says(broker.bootstrap, "program ls -o json")
-    typed = run_logeion("shell", "-b", broker.bootstrap, given="output json\njob ls\nprogram ls\n")
-    assert typed.stdout == 2 * says(broker.bootstrap, "program ls -o json")
+    typed = run_logeion("shell", "-b", broker.bootstrap, given="output json\nprogram ls\n")
+    assert typed.stdout == says(broker.bootstrap, "program ls -o json")
     assert "no host runs the program" in says(broker.bootstrap, "program restart billing", 1)
     assert "there is no program other" in says(broker.bootstrap, "program pause other", 3)
 

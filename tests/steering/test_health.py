@@ -52,7 +52,6 @@ def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(clu
 def test_a_full_disk_is_unhealthy_before_any_producer_has_tried(cluster, run):
     run("topic create full --partitions 1 --replication-factor 1")
     run("cluster health --wait 40")
-    assert cluster.inflict == cluster.inject, "the name in release 0.2.0"
     cluster.inject("disk-full", cluster.leader("full"))
     eventually(lambda: stalled(run).get("full-0") == "KAFKA_STORAGE_ERROR", lambda: stalled(run))
     eventually(lambda: "full-0" in shown(cluster), lambda: shown(cluster))

@@ -261,7 +261,7 @@ def completions(line):
         ("jo", []),
         ("program res", ["restart", "resume"]),
         ("job res", ["restart", "resume"]),
-        ("job restart billing --ho", ["--host"]),
+        ("program restart billing --ho", ["--host"]),
         ("help actor res", ["restart", "resume"]),
         ("tree --pro", ["--problems", "--profile"]),
         ("tree -o ", ["table", "json"]),

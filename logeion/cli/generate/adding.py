@@ -36,8 +36,6 @@ def add_host(out: Path, host: str, marker: str, secure: bool | None) -> int:
         )
         _check_next_node_settings(settings, node, host, out / f"node-{last}.toml")
         texts = {f"node-{node}.toml": settings} | ({f"node-{node}.files": listed} if listed else {})
-        if (out / "install.sh").exists() and not (out / "push.sh").exists():
-            texts["push.sh"] = layout.render_template("push.sh")  # the folders of 0.2.0 have none
         edited = _add_node_to_shared_files(out, node, host, nodes[last].listeners.port, listed)
         layout.check_files_absent(out, texts)
         if listed:

@@ -13,27 +13,16 @@ from logeion.cli.kit.other_words import reject_rpk_command
 
 
 class LazyGroup(click.Group):
-    """``table`` has the module of each command, and what ``--help`` says. The module has a function of that name.
+    """``table`` has the module of each command, and what ``--help`` says. The module has a function of that name."""
 
-    ``earlier_names`` maps a name that still works to the command's name in ``table``.
-    """
-
-    def __init__(
-        self,
-        *arguments: Any,
-        table: Mapping[str, tuple[str, str]],
-        earlier_names: Mapping[str, str] | None = None,
-        **options: Any,
-    ) -> None:
+    def __init__(self, *arguments: Any, table: Mapping[str, tuple[str, str]], **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._table = table
-        self._earlier_names = earlier_names or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self._table)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        cmd_name = self._earlier_names.get(cmd_name, cmd_name)
         entry = self._table.get(cmd_name)
         if entry is None:
             return None
@@ -59,6 +48,3 @@ class LazyGroup(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
             formatter.write_dl([(name, text) for name, (_, text) in self._table.items()])
-        if self._earlier_names:
-            with formatter.section("Earlier names"):
-                formatter.write_dl([(old, f"The same as `{new}`.") for old, new in self._earlier_names.items()])

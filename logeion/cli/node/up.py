@@ -45,7 +45,6 @@ from logeion.cli.kit.paths import UserPath
     metavar="FILE",
     help="Write this file once clients can connect: host:port on each line. FILE.json gets the details.",
 )
-@click.option("--default-advertise", hidden=True, help="As --advertise, unless a file or variable sets it.")
 @click.option("--image-command", is_flag=True, hidden=True, help="This is the container image's own command.")
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
 @click.option("--no-restart", is_flag=True, hidden=True, help="Do not restart a node that ends (with -n above 1).")
@@ -60,7 +59,6 @@ def up(
     data: Path | None,
     fresh: bool,
     ready_file: Path | None,
-    default_advertise: str | None,
     image_command: bool,
     tied_to_fd: int | None,
     no_restart: bool,
@@ -84,7 +82,6 @@ def up(
         registry_port=registry_port,
         bind=list(bind) or None,
         advertise=advertise,
-        default_advertise=default_advertise,
         image_command=image_command,
         data=data,
         fresh=fresh,

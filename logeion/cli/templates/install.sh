@@ -87,10 +87,7 @@ if [ ! -e "$release/complete" ]; then
     "$python" -m venv --clear "$release"
     "$release/bin/pip" install --quiet "$source"
     # Compiles if the wheel has no code for this host, the host has a compiler, and LOGEION_BUILD is not plain.
-    # Older releases cannot compile.
-    if "$release/bin/python" -I -c 'import logeion.builds' 2> /dev/null; then
-        nice "$release/bin/python" -I -m logeion.builds --fetch
-    fi
+    nice "$release/bin/python" -I -m logeion.builds --fetch
     touch "$release/complete"
 fi
 

@@ -161,7 +161,6 @@ class KafkaConsumer(Iterator[ConsumerRecord], Collectable):
         self._last_async: asyncio.Task[None] | None = None
         self._callbacks: deque[tuple[asyncio.Task[None], Callable[[Any, Any], object], Any]] = deque()
         self._calling_back = threading.Lock()
-        self._has_warned_of_resume = False
         self._closing = Closing("KafkaConsumer")
         self._spans = HandedSpans(self._group)
         self._gone = False
@@ -460,9 +459,6 @@ class KafkaConsumer(Iterator[ConsumerRecord], Collectable):
         """Returns records of these paused partitions again. Without partitions it does nothing."""
         if partitions:
             self._run_blocking(self._require_subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
-        elif not self._has_warned_of_resume and self.paused():  # earlier releases resumed them all
-            self._has_warned_of_resume = True
-            log.warning("resume() without partitions does nothing. To resume all, call resume(*consumer.paused())")
 
     def paused(self) -> set[TopicPartition]:
         """The partitions that are paused."""
