@@ -9,35 +9,20 @@ from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import encode_response_in_steps
 
-from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
-from ...rules.offsets_topic import OFFSETS_TOPIC
-from ...rules.queue_letters import auto_creation_configs
-from ...rules.topic_names import INTERNAL_TOPICS, validate_topic_name
-from ...rules.transactions_topic import TRANSACTIONS_TOPIC
+from ...rules.topic_names import validate_topic_name
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Permissions
 from ..core.brokers import advertised_controller_id, broker_endpoints, is_broker_alive
 from ..core.pace import iter_yielding, run_generator_time_sliced, sort_in_steps
 from ..core.requests import (
-    Deadline,
-    check_request_item_limit,
-    commit_in_chunks,
     max_items_per_request,
-    wait_for_eligible_broker,
-    wait_for_local_leaders,
 )
 from ..groups.routing import Groups
 from ..port.connection import Connection, Exchange
 from ..transactions.routing import Transactions
-from .authors import report_created_topics
+from .auto_creation import create_missing_topics
 from .metadata_cache import MetadataCache
-
-# Requests for metadata carry no timeout; their clients wait 30 s or more.
-CREATION_S = 10.0
-
-# The internal topics that a request for their metadata creates, as in Kafka.
-COORDINATOR_TOPICS = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
 
 # The first version in which a request may name topics by id: versions 10 and 11 have the field, but it does not work.
 IDS_SINCE = 12
@@ -56,12 +41,6 @@ def _missing_topic_error_code(name: str) -> int:
     except errors.InvalidTopicError as error:
         return error.code
     return errors.UnknownTopicOrPartitionError.code
-
-
-def _can_auto_create(name: str) -> bool:
-    if name in INTERNAL_TOPICS:
-        return name in COORDINATOR_TOPICS
-    return _missing_topic_error_code(name) == errors.UnknownTopicOrPartitionError.code
 
 
 def _partition_leader_status(cluster: ClusterView, partition: PartitionChanged) -> tuple[int, int, list[int]]:
@@ -114,45 +93,6 @@ def _missing_topic_entry(asked: apis.MetadataRequestTopic, version: int) -> apis
     return apis.MetadataResponseTopic(error_code=code, name=asked.name or "")
 
 
-async def _auto_create_topics(connection: Connection, names: list[str]) -> dict[str, int]:
-    """Create these topics with the default settings; returns the error codes of those that could not be created.
-
-    A topic that another client has created meanwhile counts as created; its leaders are waited for too.
-    """
-    cluster, deadline = connection.cluster, Deadline(CREATION_S)
-    failed: dict[str, int] = {}
-    try:
-        check_request_item_limit(cluster, len(names), "topics")
-        await wait_for_eligible_broker(cluster, deadline)
-        wanted = [
-            m.TopicToCreate(name=name, configs=auto_creation_configs(cluster.image, name))
-            async for name in iter_yielding(names)
-        ]
-        message = m.CreateTopics(topics=wanted)
-        reply, _ = await commit_in_chunks(cluster, message, ["topics"], m.TopicsChanged, deadline)
-    except errors.KafkaError as error:
-        # For a temporary error use the code after which every client asks for metadata again.
-        return dict.fromkeys(names, errors.LeaderNotAvailableError.code if error.retriable else error.code)
-    report_created_topics(connection, (result.name for result in reply.results if not result.code), automatic=True)
-    async for result in iter_yielding(reply.results):
-        if result.code and result.code != errors.TopicAlreadyExistsError.code:
-            failed[result.name] = result.code
-    topics = [cluster.image.topic(name) async for name in iter_yielding(names)]
-    await wait_for_local_leaders(cluster, [topic.topic_id async for topic in iter_yielding(topics) if topic], deadline)
-    return failed
-
-
-async def _auto_create_internal_topic(groups: Groups, transactions: Transactions, name: str) -> dict[str, int]:
-    """``_auto_create_topics`` for a topic that FindCoordinator creates. A lag monitor may ask for it before that."""
-    try:
-        if name == TRANSACTIONS_TOPIC:
-            transactions.check_transactions_enabled()
-        await (groups if name == OFFSETS_TOPIC else transactions).get_or_create_topic(Deadline(CREATION_S))
-    except errors.KafkaError as error:
-        return {name: (errors.LeaderNotAvailableError if error.retriable else errors.UnknownTopicOrPartitionError).code}
-    return {}
-
-
 async def handle_metadata(
     cluster: ClusterView,
     metadata_cache: MetadataCache,
@@ -172,24 +112,7 @@ async def handle_metadata(
     }
     failed: dict[str, int] = {}
     if request.allow_auto_topic_creation and cluster.config.topics.auto_create:
-        absent = [
-            name
-            async for topic_id, name in iter_yielding(asked)
-            if name is not None
-            and topic_id == apis.ZERO_UUID
-            and cluster.image.topic(name) is None
-            and _can_auto_create(name)
-        ]
-        async for name in iter_yielding(absent):
-            if error := rights.authorization_error(DESCRIBE, TOPIC, name) or rights.create_authorization_error(name):
-                failed[name] = error.code
-        allowed = [name async for name in iter_yielding(absent) if name not in failed]
-        for name in COORDINATOR_TOPICS:
-            if name in allowed:
-                allowed.remove(name)
-                failed |= await _auto_create_internal_topic(groups, transactions, name)
-        if allowed:
-            failed |= await _auto_create_topics(exchange.connection, allowed)
+        failed = await create_missing_topics(cluster, groups, transactions, exchange.connection, asked.values())
     connection, stand_ins = exchange.connection, []
     if connection.is_librdkafka:
         await connection.clients.librdkafka.wait_for_fencing()
