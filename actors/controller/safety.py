@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from logeion.log.config import TOPIC_CONFIGS, parse_topic_config_value
 from logeion.wire import errors
+from logeion.wording import format_nodes
 
 from ..messages import FeatureChange
 from ..metadata import safety
@@ -115,7 +116,7 @@ def prepare_feature_change(image: MetadataImage, change: FeatureChange) -> list[
     known = set(image.node_files())
     if unknown := sorted(image.brokers.keys() - known):
         raise errors.FeatureUpdateFailedError(
-            f"{SAFETY_VERSION} needs the settings of {safety.format_nodes(unknown)}: start all nodes, then try again"
+            f"{SAFETY_VERSION} needs the settings of {format_nodes(unknown, ', ')}: start all nodes, then try again"
         )
     # A Controller of an older release leaves the note of a node that it unregisters.
     stale = [
@@ -130,7 +131,7 @@ def _check_node_config_files(image: MetadataImage) -> None:
         if others := [node for node, value in image.safety_setting_by_node(key).items() if value != adopted.value]:
             command = "" if key == FLUSH else f", or run `logeion cluster config --set {key}={adopted.value}`"
             raise errors.InvalidUpdateVersionError(
-                f"without {SAFETY_VERSION}, {safety.format_nodes(others)} would no longer use {key}={adopted.value}: "
+                f"without {SAFETY_VERSION}, {format_nodes(others, ', ')} would no longer use {key}={adopted.value}: "
                 f"put it into topics.configs there and restart{command}"
             )
 

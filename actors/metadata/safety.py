@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from logeion.log.config import TOPIC_CONFIGS
+from logeion.wording import format_nodes
 
 SAFETY, SAFETY_VERSION = "safety", "safety.version"
 MIN_ISR, UNCLEAN, FLUSH = "min.insync.replicas", "unclean.leader.election.enable", "logeion.flush"
@@ -46,13 +47,8 @@ class Adopted(NamedTuple):
     def __str__(self) -> str:
         if not self.overruled:
             return self.value
-        source = format_nodes(self.nodes) if self.nodes else "a removed node"
-        return f"{self.value} (from {source}; less safe on {format_nodes(self.overruled)})"
-
-
-def format_nodes(nodes: list[int]) -> str:
-    """Such as "node 1" and "nodes 1, 2"."""
-    return f"node{'s' * (len(nodes) > 1)} {', '.join(map(str, nodes))}"
+        source = format_nodes(self.nodes, ", ") if self.nodes else "a removed node"
+        return f"{self.value} (from {source}; less safe on {format_nodes(self.overruled, ', ')})"
 
 
 def defaults_for_cluster_size(nodes: int) -> dict[str, str]:

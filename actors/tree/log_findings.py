@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from typing import Any
 
 from logeion.findings.finding import Finding, Subject
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age
 
 from ..group_index.actor import IndexShell
 from ..partition.actor import PartitionShell

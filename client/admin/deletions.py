@@ -16,6 +16,7 @@ from typing import NamedTuple, cast
 from logeion.wire import apis
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import decode_batch_records
+from logeion.wording import format_count
 
 from .. import clock
 from ..consumer.consumer import EARLIEST, LATEST
@@ -138,7 +139,7 @@ async def predict_cluster_deletions(
         limits, hidden = await retry_if_broker_leaves(cluster, lambda: _fetch_limits_of_topics(cluster, node, changes))
     except LogeionError as error:
         return [_format_unchecked("any topic", error)]
-    unseen = f"{len(hidden):,} topic{'s' * (len(hidden) != 1)} that this user may not describe may lose records"
+    unseen = f"{format_count(len(hidden), 'topic', grouped=True)} that this user may not describe may lose records"
     return [unseen] * bool(hidden) + await _predict_deletions(cluster, limits)
 
 
@@ -286,7 +287,7 @@ def _is_stricter(before: int, after: int) -> bool:
 
 
 def _format_offsets(count: int) -> str:
-    return f"the records at {count:,} offset{'s' * (count != 1)}"
+    return f"the records at {format_count(count, 'offset', grouped=True)}"
 
 
 class _TopicCheck:

@@ -15,6 +15,7 @@ from typing import NamedTuple, cast
 
 from logeion.wire.apis import DescribeLogDirsRequest, DescribeLogDirsResponse
 from logeion.wire.errors import LogeionError
+from logeion.wording import format_count
 
 from .. import clock
 from ..net.cluster import Cluster
@@ -74,7 +75,7 @@ class Retention(NamedTuple):
 def format_span(span_ms: int) -> str:
     """The exact time in the largest unit that fits, such as "6 minutes"."""
     unit, size = next((unit, size) for unit, size in _UNITS_MS.items() if span_ms % size == 0)
-    return f"{span_ms // size:,} {unit}{'s' * (span_ms != size)}"
+    return format_count(span_ms // size, unit, grouped=True)
 
 
 def is_unchosen(setting: ConfigValue) -> bool:

@@ -8,6 +8,7 @@ from typing import cast
 
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OffsetOutOfRangeError, UnsupportedVersionError, for_code
+from logeion.wording import format_count
 
 from ..net.cluster import Cluster
 from ..net.retries import retry_advice
@@ -156,7 +157,7 @@ class Resets:
         reason = (
             f"{_format_partition(tp)}: retention or a trim has deleted the records before offset {first}, "
             "so the consumer misses "
-            f"{missed} offset{'' if missed == 1 else 's'} from {position.next_fetch} on"
+            f"{format_count(missed, 'offset')} from {position.next_fetch} on"
         )
         anew = Position(tp, offset, stop_at)
         anew.topic_id, anew.progress.ahead = position.topic_id, position.progress.ahead

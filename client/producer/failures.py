@@ -6,6 +6,8 @@ import logging
 import sys
 from collections.abc import Container, Iterable, Sequence
 
+from logeion.wording import format_count
+
 from .. import clock
 from ..errors import ClosedError
 from ..work import Failure
@@ -150,14 +152,10 @@ def _merge_failures(failures: Iterable[Failure]) -> list[Failure]:
 def _format_summary(failures: Iterable[Failure]) -> str:
     merged = _merge_failures(failures)
     parts = [
-        f"sending {_format_record_count(failure.unseen_count)} to topic {failure.topic!r} failed: "
+        f"sending {format_count(failure.unseen_count, 'record')} to topic {failure.topic!r} failed: "
         f"{type(failure.error).__name__}: {failure.error}"
         for failure in merged[:CAUSES]
     ]
     if rest := sum(failure.unseen_count for failure in merged[CAUSES:]):
-        parts.append(f"{_format_record_count(rest)} of other topics or with other errors failed too")
+        parts.append(f"{format_count(rest, 'record')} of other topics or with other errors failed too")
     return "; ".join(parts)
-
-
-def _format_record_count(count: int) -> str:
-    return "1 record" if count == 1 else f"{count} records"

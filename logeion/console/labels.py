@@ -11,7 +11,7 @@ from typing import Any, Literal
 import msgspec
 
 from logeion.progress.findings import DEAD_SHARE
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age
 
 Tone = Literal["good", "plain", "warn", "bad"]
 Reader = Literal["group", "queue"]

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, pairwise, repeat, takewhile
 from typing import Any, NamedTuple
 
+from logeion.wording import format_count
+
 from .cells import AmbiguousError, CellError, Cells
 from .layout import FIGURE, Layout, find_layout
 from .options import CsvError, Options, format_cell_preview, normalize_column_name
@@ -340,7 +342,7 @@ class Reader:
     def _pad_or_reject_row(self, cells: list[str], width: int) -> list[str]:
         if len(cells) < width and self._options.pad_rows:
             return cells + [""] * (width - len(cells))
-        problem = f"the row has {len(cells)} cell{'s' * (len(cells) > 1)}, and the header has {width}"
+        problem = f"the row has {format_count(len(cells), 'cell')}, and the header has {width}"
         skip = f"--skip-row {self._number} leaves the row out"
         if len(cells) < width:
             raise self._make_error(problem, f"--pad-rows adds empty cells, and {skip}", len(cells))

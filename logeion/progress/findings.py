@@ -9,10 +9,11 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from logeion.findings.finding import Finding, Level, build_command_args, sort_by_urgency
+from logeion.wording import format_age, format_count
 
 from .facts import Member
 from .states import ACTIVITY_RANKS, LEFT_STUCK_S
-from .verdict import STUCK_MS, Verdict, format_age
+from .verdict import STUCK_MS, Verdict
 
 # A partition is hot if it gets this many times the records of an average other partition, and at least ``HOT_MIN``.
 HOT_FACTOR, HOT_MIN = 4, 50
@@ -129,7 +130,7 @@ def _find_missed_offsets(reader: _Reader, verdicts: Sequence[Verdict]) -> Iterat
         detail = f"Retention or a trim has deleted unread records of {_format_partitions(rows)}."
         detail += _advise_deletion(reader, verdicts, rows[0])
         title, further = (
-            f"has missed {_format_count(total, 'offset')}",
+            f"has missed {format_count(total, 'offset', grouped=True)}",
             build_command_args("topic config", rows[0].topic),
         )
         yield reader.report("deleted_unread", "error", title, detail, total, further)
@@ -144,7 +145,9 @@ def _find_skipped_records(reader: _Reader, verdicts: Sequence[Verdict]) -> Itera
     cure = f"{total - deleted:,} still exist. Stop the group's consumers, and reset it to read them."
     detail = f"Its client's auto.offset.reset has jumped over waiting records of {_format_partitions(rows)}. "
     detail += cure if deleted < total else "They are deleted by now."
-    finding = reader.report("skipped", "error", f"has skipped {_format_count(total, 'record')}", detail, total)
+    finding = reader.report(
+        "skipped", "error", f"has skipped {format_count(total, 'record', grouped=True)}", detail, total
+    )
     yield (
         msgspec.structs.replace(finding, command=_build_reset_command(reader.name, rows))
         if deleted < total
@@ -320,7 +323,7 @@ def _format_member(member: Member | None) -> str:
 
 
 def _format_partitions(rows: Sequence[Verdict]) -> str:
-    more = f" (and {_format_count(len(rows) - 1, 'more partition')})" if len(rows) > 1 else ""
+    more = f" (and {format_count(len(rows) - 1, 'more partition', grouped=True)})" if len(rows) > 1 else ""
     return f"{rows[0].topic}-{rows[0].partition}{more}"
 
 
@@ -336,7 +339,3 @@ def _format_lag(rows: Sequence[Verdict], noun: str = "record") -> str:
     lag = _sum_lags(rows)
     words = f"1 {noun} waits." if lag == 1 else f"{lag:,} {noun}s wait."
     return f"At most {words}" if any(row.compacted for row in rows) else words
-
-
-def _format_count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'s' * (number != 1)}"

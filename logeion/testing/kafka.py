@@ -28,6 +28,7 @@ from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.client.security import PLAINTEXT
 from logeion.client.topics import Topic, TopicName, topic_name_of
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, UnknownTopicOrPartitionError
+from logeion.wording import format_count
 
 # Faults do not apply to the requests of this client.
 CLIENT_ID = "logeion-testing"
@@ -223,7 +224,7 @@ class Kafka:
             such = " and".join(f" with {part} {given!r:.500}" for part, given in wanted.items())
             raise AssertionError(
                 f"{f'waited {timeout_s:g} s for' if len(found) < number else 'wanted'} "
-                f"{'exactly' if is_exact else 'at least'} {number} record{'' if number == 1 else 's'}{such} "
+                f"{'exactly' if is_exact else 'at least'} {format_count(number, 'record')}{such} "
                 f"in {typed.name!r}, but found {len(found)}.\n{await _format_topic_contents(cluster, typed.name)}"
             )
 

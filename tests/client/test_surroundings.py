@@ -65,7 +65,8 @@ def test_a_node_is_plain_after_any_error_of_the_compiled_library(monkeypatch):
     assert str(builds.choose_build()) == "plain (the compiled code cannot be loaded: damaged)"
 
 
-def test_a_plain_client_loads_no_compiled_code():
+def test_a_plain_client_loads_no_compiled_code(monkeypatch):
+    monkeypatch.setenv(builds.VARIABLE, "plain")
     assert builds.load_for_client(builds.DECODER) is builds.load_for_client(builds.ENCODER) is None
 
 

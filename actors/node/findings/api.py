@@ -11,10 +11,10 @@ from logeion.console.time_slices import map_in_time_slices
 from logeion.findings.finding import Finding, Subject, finding_to_json
 from logeion.findings.kinds import KINDS
 from logeion.findings.mutes import BY_OPERATOR, LONGEST_S, MUTE, MUTES_MAX, MUTES_OF_A_TEAM, Mute, Muted, Mutes, NewMute
-from logeion.progress.verdict import format_age
 from logeion.units import parse_duration
 from logeion.wire.acls import Operation
 from logeion.wire.errors import InvalidConfigError, InvalidRequestError
+from logeion.wording import format_age
 
 from ... import messages as m
 from ...lanes.errors import LaneError, RefusedError

@@ -12,6 +12,7 @@ from logeion.findings.finding import Finding, Subject, build_command_args
 from logeion.findings.kinds import KINDS
 from logeion.findings.mutes import Mutes
 from logeion.wire.mirrors import STOPS
+from logeion.wording import format_count, format_nodes
 
 from ...metadata.image import MetadataImage
 from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, GROUP, TOPIC
@@ -107,12 +108,12 @@ def _report_partitions(image: MetadataImage, kind: str, places: Iterable[Place],
         is_muted = mutes.covers("topic", topic)
         named += not is_muted
         if is_muted or named <= NAMED:
-            title = f"Topic {topic} has {_format_count(own, 'partition')} {state}"
+            title = f"Topic {topic} has {format_count(len(own), 'partition', grouped=True)} {state}"
             yield _report(kind, "topic", topic, title, _explain_partitions(image, kind, own))
         else:
             rest += own
     if rest:
-        title = f"Other topics have {_format_count(rest, 'partition')} {state}"
+        title = f"Other topics have {format_count(len(rest), 'partition', grouped=True)} {state}"
         yield _report(kind, "cluster", "", title, _explain_partitions(image, kind, rest))
 
 
@@ -125,7 +126,7 @@ def _explain_partitions(image: MetadataImage, kind: str, places: Sequence[Place]
             missing |= set(partition.replicas).difference(() if kind == "offline" else partition.isr, partition.adding)
     if not missing:
         return cause
-    nodes = f"node{'s' * (len(missing) > 1)} {', '.join(map(str, sorted(missing)))}"
+    nodes = format_nodes(sorted(missing), ", ")
     return f"{cause} Start or repair {nodes}{'' if kind == 'offline' else ', and wait until enough are in sync'}."
 
 
@@ -138,7 +139,7 @@ def _find_missing_replicas(image: MetadataImage, rows: Iterable[PartitionRow]) -
             for node in set(row.replicas).difference(row.in_sync, topic.partitions[row.partition].adding):
                 missing[node].append((row.topic, row.partition))
     for node, places in missing.items():
-        title = f"Node {node} is not in sync in {_format_count(places, 'partition')}"
+        title = f"Node {node} is not in sync in {format_count(len(places), 'partition', grouped=True)}"
         detail = f"A copy of {_format_places(_sort_places(places))} is missing."
         if any("compact" in image.topic_config_value(topic, "cleanup.policy") for topic in dict(places)):
             detail += " Compaction keeps tombstones until the node is in sync or replaced."
@@ -175,7 +176,3 @@ def _format_places(places: Sequence[Place]) -> str:
 
 def _join_first(sentences: Sequence[str]) -> str:
     return "; ".join(sentences[:NAMED]) + ("; and more" if len(sentences) > NAMED else "")
-
-
-def _format_count(places: Sequence[Place], noun: str) -> str:
-    return f"{len(places):,} {noun}{'s' * (len(places) != 1)}"

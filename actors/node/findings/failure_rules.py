@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from logeion.admin_api.shapes import ShownRecord
 from logeion.findings.finding import Finding, Level, Subject, build_command_args
-from logeion.progress.verdict import format_age
 from logeion.wire.letter_topics import CLIENT_PREFIX, QUEUE_PREFIX
+from logeion.wording import format_age, format_count
 
 from ... import messages as m
 from .causes import format_error, format_last_error
@@ -54,9 +54,8 @@ def report_letters(topic: str, letters: Sequence[Letter], now_ms: int, *, is_cut
     """The finding of one subject's new letters. ``is_cut``: there may be more."""
     last, count = max(letters, key=lambda letter: (letter.at_ms, letter.offset)), len(letters)
     level: Level = "error" if sum(now_ms - letter.at_ms < FLOOD_MS for letter in letters) >= MANY else "warning"
-    title = (
-        f"{last.subject.title()} {last.name} has {'at least ' * is_cut}{count:,} new dead letter{'s' * (count != 1)}"
-    )
+    counted = format_count(count, "new dead letter", grouped=True)
+    title = f"{last.subject.title()} {last.name} has {'at least ' * is_cut}{counted}"
     detail = f"The last one came to {topic} {format_age(max(1000, now_ms - last.at_ms))} ago."
     detail += format_last_error(last.error if shows_error else "")
     if last.subject == "topic":

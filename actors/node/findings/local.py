@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from logeion.findings.finding import Finding, Level
 from logeion.findings.kinds import DISK_FREE_SHARE, SLOW_SYNC_MS
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age
 
 from ... import messages as m
 from ...runtime.files.reserve import headroom_bytes

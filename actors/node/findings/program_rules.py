@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from logeion.console.jobs import Figures, Job, ProgramError, RunnerStatus, decode_report, sum_process_metrics
 from logeion.findings.finding import Finding, Level, build_command_args
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age
 
 from .causes import format_last_error
 

@@ -10,7 +10,7 @@ from logeion.admin_api import refusals
 from logeion.admin_api.refusals import CLIENTS_MAX, Refusal, RefusedClient
 from logeion.findings.finding import Finding, Level, Subject, build_command_args
 from logeion.findings.mutes import Mutes
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age, pluralize
 
 
 class _Wording(NamedTuple):
@@ -124,7 +124,7 @@ def _format_clients(row: Refusal) -> str:
     others = len(row.clients) - NAMED_MAX
     more = f" and {'at least ' * (len(row.clients) == CLIENTS_MAX)}{others} more" if others > 0 else ""
     user = f" (user {row.subject.user!r})" if row.subject.user not in ("", "ANONYMOUS") else ""
-    return f"client{'s' * (len(row.clients) > 1)} {named}{more}{user}" if named else f"a client{user}"
+    return f"{pluralize('client', len(row.clients))} {named}{more}{user}" if named else f"a client{user}"
 
 
 def _find_resource(row: Refusal) -> tuple[str, str]:

@@ -10,8 +10,9 @@ from logeion.cli.actors import actor_lines
 from logeion.cli.kit.common import connection_options, format_size, output_option, print_json, yes_option
 from logeion.cli.kit.steering import AnyNode, confirm_and_execute
 from logeion.cli.kit.terminal import print_err, print_out
-from logeion.cli.kit.units import Duration, format_duration
+from logeion.cli.kit.units import Duration
 from logeion.cli.lifecycle.commands import move
+from logeion.wording import format_age
 
 PATH, LOG = "/api/actor", "/api/actor/log"
 _id_argument = click.argument("actor", metavar="ID")
@@ -49,7 +50,7 @@ def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
         "epoch": found.epoch,
         "restarts": found.restarts,
         "waiting messages": found.waiting,
-        "time in handlers": format_duration(found.handler_s),
+        "time in handlers": format_age(found.handler_s * 1000, precise=True),
         "memory": format_size(found.memory),
         "last error": format_last_error(found) or "none",
     }

@@ -14,7 +14,6 @@ from logeion.cli.kit.common import (
     OK,
     confirm_or_abort,
     connection_options,
-    format_count,
     output_option,
     print_json,
     yes_option,
@@ -22,6 +21,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.steering import AnyNode, confirm_and_execute
 from logeion.cli.kit.units import Duration
+from logeion.wording import format_count
 
 PATH = "/api/chaos"
 

@@ -12,14 +12,14 @@ from rich.text import Text
 
 from logeion.admin_api.steering import NodeTree, Tree
 from logeion.cli.actors.tree_lines import format_actor_problems, format_fault_lines, state_cell
-from logeion.cli.kit.common import format_count, format_size
+from logeion.cli.kit.common import format_size
 from logeion.cli.kit.findings import format_findings
 from logeion.cli.kit.screen import Picture, align_columns, escaped_text_cell
 from logeion.console.jobs import Figures, Job
 from logeion.console.labels import Reader, label_reader
 from logeion.findings.finding import findings_from_json
-from logeion.progress.verdict import format_age
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
+from logeion.wording import format_age, format_count
 
 Answer = dict[str, Any]
 

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from rich.text import Text
 
 from logeion.admin_api.steering import ActorDetail, Fault, NodeTree, Tree
-from logeion.cli.kit.common import format_count, format_size
+from logeion.cli.kit.common import format_size
 from logeion.cli.kit.screen import align_columns, escaped_text_cell
-from logeion.cli.kit.units import format_duration
 from logeion.console.jobs import WAITS_FOR_OUTAGE, Job, RunnerStatus
+from logeion.wording import format_age, format_count
 
 HEADS = ("ACTOR", "STATE", ">EPOCH", ">RESTARTS", ">WAITING", ">MEMORY")
 # The width of all columns but the first, and the least width of the first.
@@ -33,7 +33,7 @@ def format_last_error(actor: ActorDetail) -> str:
     """The actor's last error with its age; empty if there is none."""
     if actor.last_error_ms is None:
         return ""
-    return f"{actor.last_error} ({format_duration(time.time() - actor.last_error_ms / 1000)} ago)"
+    return f"{actor.last_error} ({format_age(time.time() * 1000 - actor.last_error_ms, precise=True)} ago)"
 
 
 def format_actor_problems(actor: ActorDetail) -> str:
@@ -43,7 +43,7 @@ def format_actor_problems(actor: ActorDetail) -> str:
 
 def format_fault_lines(faults: Sequence[Fault]) -> list[Text]:
     """A line for each fault in force."""
-    left = (format_duration(fault.at_ms / 1000 + fault.seconds - time.time()) for fault in faults)
+    left = (format_age(fault.at_ms + (fault.seconds - time.time()) * 1000, precise=True) for fault in faults)
     return [
         escaped_text_cell(f"on purpose: {fault.text} ({rest} left)", "yellow")
         for fault, rest in zip(faults, left, strict=True)

@@ -13,7 +13,6 @@ from logeion.cli.kit.common import (
     as_cli_error,
     confirm_or_abort,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -23,6 +22,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err
 from logeion.spelling import show_name
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.acls import Acl

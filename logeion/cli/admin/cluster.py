@@ -18,7 +18,6 @@ from logeion.cli.kit.common import (
     CliError,
     confirm_or_abort,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -29,6 +28,7 @@ from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stderr_is_terminal
 from logeion.cli.kit.units import Duration
 from logeion.cli.lifecycle.commands import OF_CLUSTER
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.health import Health

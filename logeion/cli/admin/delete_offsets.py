@@ -11,7 +11,6 @@ from logeion.cli.kit.common import (
     CliError,
     confirm_or_abort,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -20,6 +19,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster

@@ -17,7 +17,6 @@ from logeion.cli.kit.common import (
     confirm_or_abort,
     connection_options,
     delete_each_and_report,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -28,6 +27,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out, stdin_is_terminal, stdout_is_terminal
 from logeion.cli.kit.units import parse_time_option
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.cli.admin.lag import Row

@@ -9,7 +9,6 @@ from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     confirm_or_abort,
-    format_count,
     print_json,
     run_with_cluster_client,
     show_errors_raise_last,
@@ -23,6 +22,7 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.permissions import add_missing_permission
 from logeion.wire import apis, errors
 from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt_group
+from logeion.wording import format_count
 
 # A node handles a connection's requests one by one, and a deletion waits for a Coordinator's start and for the disk.
 CONNECTIONS = 16

@@ -8,12 +8,13 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from logeion.cli.kit.common import format_count, print_table
+from logeion.cli.kit.common import print_table
 from logeion.cli.kit.hints import format_cli_command, given_connection_flags
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.console.labels import Reader, format_labels
 from logeion.findings.finding import Finding
-from logeion.progress.verdict import Totals, format_age
+from logeion.progress.verdict import Totals
+from logeion.wording import format_age, format_count
 
 Judged = Totals | Mapping[str, Any]
 

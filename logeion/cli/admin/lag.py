@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.names import group_not_found_error
 from logeion.cli.kit.terminal import print_err
@@ -23,6 +22,7 @@ from logeion.errors import (
     UnknownTopicOrPartitionError,
 )
 from logeion.progress.facts import Bounds
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster

@@ -10,7 +10,6 @@ from logeion.cli.admin.targets import confirm_previewed_change, yes_or_preview_o
 from logeion.cli.kit.common import (
     CliError,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -18,6 +17,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.letters.listing import DeadLetter

@@ -16,7 +16,6 @@ from logeion.cli.kit.common import (
     as_cli_error,
     confirm_or_abort,
     connection_options,
-    format_count,
     format_size,
     output_option,
     print_json,
@@ -31,6 +30,7 @@ from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import parse_byte_rate
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin

@@ -16,9 +16,10 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out
-from logeion.cli.kit.units import Duration, format_duration
+from logeion.cli.kit.units import Duration
 from logeion.findings.finding import Subject
 from logeion.findings.mutes import LONGEST_S, Muted, NewMute
+from logeion.wording import format_age
 
 _subject = click.argument("subject", type=click.Choice(get_args(Subject)))
 _name = click.argument("name", default="")
@@ -43,7 +44,9 @@ def add(subject: Subject, name: str, for_s: float | None, bootstrap: str, timeou
     answer = _find_upgraded_node(bootstrap, timeout_s).post(
         "/api/mute/add", NewMute(subject, name, int(for_s * 1000) if for_s else None)
     )
-    print_out(f"muted {_format_subject(subject, name)} for {format_duration(for_s) if for_s else 'good'}")
+    print_out(
+        f"muted {_format_subject(subject, name)} for {format_age(for_s * 1000, precise=True) if for_s else 'good'}"
+    )
     for warning in json.loads(answer).get("warnings", ()):
         print_err(f"warning: {warning}")
 
@@ -75,7 +78,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
         return
 
     def format_end(until_ms: int | None) -> str:
-        return "never" if until_ms is None else f"in {format_duration((until_ms - mutes['at_ms']) / 1000)}"
+        return "never" if until_ms is None else f"in {format_age(until_ms - mutes['at_ms'], precise=True)}"
 
     rows = [(row["subject"], row["name"] or None, format_end(row["until_ms"])) for row in mutes["rows"]]
     print_table(["subject", "name", "ends"], rows)

@@ -13,7 +13,7 @@ from logeion.cli.kit.common import (
     run_with_cluster_client,
 )
 from logeion.cli.kit.terminal import escape_to_single_line, print_err, print_out
-from logeion.cli.kit.units import format_duration
+from logeion.wording import format_age
 
 
 @click.command()
@@ -41,7 +41,7 @@ def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             f"{row.records_per_s:.1f}",
             format_size(round(row.bytes_per_s)),
             row.records,
-            f"{format_duration(row.idle_ms / 1000)} ago",
+            f"{format_age(row.idle_ms, precise=True)} ago",
         ]
         for row in listed.rows
     ]

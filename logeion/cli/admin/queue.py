@@ -19,7 +19,6 @@ from logeion.cli.kit.common import (
     confirm_or_abort,
     connection_options,
     delete_each_and_report,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -30,6 +29,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import parse_time_option
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue

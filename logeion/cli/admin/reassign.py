@@ -13,7 +13,6 @@ from logeion.cli.kit.common import (
     TIMEOUT,
     CliError,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -23,6 +22,7 @@ from logeion.cli.kit.hints import format_cli_command, hint_for_error
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.kit.units import parse_byte_rate
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.operations import Operations, PartitionState, Reassignment

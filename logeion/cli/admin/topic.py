@@ -18,7 +18,6 @@ from logeion.cli.kit.common import (
     confirm_or_abort,
     connection_options,
     delete_each_and_report,
-    format_count,
     format_size,
     output_option,
     parse_setting_lists,
@@ -31,6 +30,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin, ConfigValue

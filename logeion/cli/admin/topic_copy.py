@@ -13,7 +13,6 @@ from logeion.cli.kit.common import (
     as_cli_error,
     connection_options,
     create_cluster_client,
-    format_count,
     output_option,
     parse_setting_lists,
     print_json,
@@ -23,6 +22,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.registry import registry_url_option
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.records.selection_options import from_option, parse_selection, selection_options
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster

@@ -12,7 +12,6 @@ from logeion.cli.kit.common import (
     as_cli_error,
     confirm_or_abort,
     connection_options,
-    format_count,
     format_size,
     output_option,
     print_json,
@@ -23,6 +22,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import TIME_HELP, parse_time_option
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.places import Placed

@@ -12,7 +12,6 @@ from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
     connection_options,
-    format_count,
     format_size,
     parse_setting_lists,
     print_table,
@@ -25,6 +24,7 @@ from logeion.cli.kit.deletions import confirm_deletions
 from logeion.cli.kit.names import expand_topic_patterns, require_topic
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.cli.backups.archive import Manifest, SavedTopic, Shared

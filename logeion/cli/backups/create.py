@@ -16,7 +16,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.progress import ProgressBar
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
@@ -31,6 +30,7 @@ from logeion.client.positions import Aborted, TopicPartition
 from logeion.log.config import TIERED, is_true
 from logeion.wire.copies import MARK, SOURCE_ID
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
+from logeion.wording import format_count
 
 from . import archive, cut, queues, shared
 from .archive import Manifest, SavedOffset, SavedPartition, SavedProgress, SavedTopic, Shared

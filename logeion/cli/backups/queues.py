@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec.structs import astuple, replace
 
-from logeion.cli.kit.common import CliError, format_count
+from logeion.cli.kit.common import CliError
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
@@ -16,6 +16,7 @@ from logeion.client.consumer.scan import for_each_concurrently
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.coordinators import GROUP, Coordinator
 from logeion.wire import apis
+from logeion.wording import format_count
 
 from .archive import SavedProgress, SavedRange
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
-from logeion.cli.kit.common import CliError, format_count
+from logeion.cli.kit.common import CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err, print_out
@@ -31,6 +31,7 @@ from logeion.wire.errors import (
     InvalidReplicationFactorError,
     TopicAlreadyExistsError,
 )
+from logeion.wording import format_count
 
 from . import archive, contents, queues, shared
 from .archive import SavedTopic, Shared

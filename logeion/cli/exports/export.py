@@ -16,7 +16,6 @@ from logeion.cli.kit.common import (
     check_arguments_utf8,
     connection_options,
     create_cluster_client,
-    format_count,
     output_option,
     print_json,
     translate_file_errors,
@@ -26,6 +25,7 @@ from logeion.cli.kit.registry import make_registry_client, registry_url_option
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.kit.units import TIME_HELP, parse_time_option
 from logeion.cli.kit.user_code import NAMED, import_object
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.frames.parts import Run

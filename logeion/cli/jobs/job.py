@@ -19,7 +19,6 @@ from logeion.cli.kit.common import (
     USAGE,
     CliError,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -28,6 +27,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
 from logeion.console.jobs import INSTANCES_MAX, Figures, Job, Pause, Restart, RunnerStatus, Scale, job_name_from_topic
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster

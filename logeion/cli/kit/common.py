@@ -409,11 +409,6 @@ def _print_rich_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> 
     Console(no_color="NO_COLOR" in os.environ or None, highlight=False, markup=False, emoji=False).print(table)
 
 
-def format_count(number: int, noun: str) -> str:
-    """``1 record``, ``2 records``."""
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
-
-
 def format_size(size: int | None) -> str | None:
     """``312 B``, ``1.5 kB``, ``20.0 GB``; None for an unknown size."""
     if size is None:

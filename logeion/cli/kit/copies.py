@@ -9,8 +9,8 @@ from logeion.actors.rules.topic_names import REPLICAS
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.errors import ClusterAuthorizationFailedError
+from logeion.wording import format_count
 
-from .common import format_count
 from .hints import format_cli_command
 
 # How many topics one command of the cure names.

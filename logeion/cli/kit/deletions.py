@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from .common import confirm_or_abort, format_count
+from logeion.wording import format_count
+
+from .common import confirm_or_abort
 from .terminal import print_err
 
 NAMED_MAX = 20

@@ -6,11 +6,12 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
-from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, format_count
+from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin

@@ -12,6 +12,7 @@ from contextlib import suppress
 import click
 
 from logeion.cli.kit.terminal import print_err
+from logeion.wording import format_age
 
 TIME_HELP = "such as 2026-11-01T12:30, yesterday, or 1h (ago)"
 
@@ -51,8 +52,8 @@ class Duration(click.types.FloatParamType):
             with suppress(ValueError):
                 seconds = float(parse_duration(str(value)))
         if not self._least_s <= seconds <= self._most_s:
-            most = "on" if self._most_s == math.inf else f"to {format_duration(self._most_s)}"
-            limits = f"{format_duration(self._least_s)} {most}"
+            most = "on" if self._most_s == math.inf else f"to {format_age(self._most_s * 1000, precise=True)}"
+            limits = f"{format_age(self._least_s * 1000, precise=True)} {most}"
             self.fail(f"{value!r} is no time from {limits}; write it as 200ms, 5s or 1m", param, ctx)
         return seconds
 
@@ -75,14 +76,6 @@ def _parse_byte_size(text: str) -> int:
         return int(parse_bytes(text))
     except ValueError:
         return 0
-
-
-def format_duration(seconds: float) -> str:
-    """``35 ms``, ``1.2 s``, ``40 s``, ``5 min``, ``3 h``, ``2 d``."""
-    for unit, size in (("d", 86_400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{max(0.0, seconds) * 1000:.0f} ms" if seconds < 1 else f"{seconds:.{int(seconds < 10)}f} s"
 
 
 def parse_byte_rate(text: str) -> int:

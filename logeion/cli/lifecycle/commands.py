@@ -11,6 +11,7 @@ from logeion.cli.kit.common import connection_options, output_option, print_json
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_out
 from logeion.cli.kit.units import Duration, parse_byte_rate
+from logeion.wording import format_nodes
 
 from .job import Job, Pace
 
@@ -103,7 +104,6 @@ def drain(nodes: list[int], rate: int | None, parallel: int, **job: Any) -> None
 def undrain(nodes: list[int], output: str, bootstrap: str, timeout_s: float) -> None:
     """Let a drained NODE take partitions again."""
     from . import moving
-    from .survey import format_nodes
 
     run_with_cluster_client(bootstrap, timeout_s, lambda cluster: moving.undrain_nodes(cluster, nodes))
     if output == "json":

@@ -11,10 +11,11 @@ from logeion.actors.rules.offsets_topic import partition_for_group
 from logeion.cli.kit.common import NOT_FOUND, UNHEALTHY, USAGE, CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.client.positions import TopicPartition
+from logeion.wording import format_nodes
 
 from . import planner
 from .planner import Move
-from .survey import Survey, format_nodes, join_node_ids
+from .survey import Survey, join_node_ids
 
 
 class Plan(NamedTuple):

@@ -6,7 +6,6 @@ import asyncio
 
 from msgspec.structs import replace
 
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.all_topics import list_all_topics
@@ -26,6 +25,7 @@ from logeion.errors import (
     UnsupportedVersionError,
 )
 from logeion.wire.apis import DescribeTiersResponse
+from logeion.wording import format_count
 
 from .survey import BROKER_EPOCH, fetch_node_setting
 

@@ -7,7 +7,7 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from logeion.cli.kit.common import CliError, format_count
+from logeion.cli.kit.common import CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err, stderr_is_terminal
@@ -16,6 +16,7 @@ from logeion.client.admin.throttling import Moves, Throttling
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.errors import DuplicateVoterError, UnknownTopicOrPartitionError, VoterNotFoundError
+from logeion.wording import format_count
 
 from .goals import Goal
 from .job import Pace

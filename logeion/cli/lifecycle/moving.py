@@ -7,20 +7,21 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from logeion.cli.kit.common import format_count, print_table
+from logeion.cli.kit.common import print_table
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.client.admin.admin import DELETE, SET
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.throttling import alter_broker_configs
 from logeion.client.net.cluster import Cluster
 from logeion.errors import BrokerIdNotRegisteredError, InvalidConfigError, InvalidRequestError
+from logeion.wording import format_count, format_nodes
 
 from . import goals
 from .goals import Goal, Plan
 from .job import Job, Pace, print_resume_hint_on_error
 from .mover import Mover
 from .planner import count_racks
-from .survey import CORDONED, Survey, fetch_cluster_snapshot, format_nodes, join_node_ids
+from .survey import CORDONED, Survey, fetch_cluster_snapshot, join_node_ids
 from .switch import Switch
 from .waiting import poll_until_done
 

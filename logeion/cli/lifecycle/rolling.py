@@ -11,16 +11,16 @@ import click
 from msgspec.structs import replace
 
 from logeion.actors.metadata.features import ON_DEMAND
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal
 from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
+from logeion.wording import format_count, format_nodes
 
 from .health import check_health
 from .job import Job, print_resume_hint_on_error
-from .survey import BROKER_EPOCH, Survey, fetch_cluster_snapshot, fetch_node_setting, format_nodes
+from .survey import BROKER_EPOCH, Survey, fetch_cluster_snapshot, fetch_node_setting
 from .switch import Switch
 from .waiting import poll_until_done
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
-from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, format_count
+from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.all_topics import list_all_topics
@@ -15,6 +15,7 @@ from logeion.client.admin.operations import NodeState, Operations, PartitionStat
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError
+from logeion.wording import format_count
 
 from .planner import Layout, Move, Racks
 
@@ -80,11 +81,6 @@ class Survey(NamedTuple):
 def join_node_ids(nodes: Iterable[int]) -> str:
     """``1,2,3``."""
     return ",".join(map(str, nodes))
-
-
-def format_nodes(nodes: Collection[int]) -> str:
-    """``node 1``, ``nodes 1,2``."""
-    return f"{'node' if len(nodes) == 1 else 'nodes'} {join_node_ids(nodes)}"
 
 
 def reassignments_to_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move]:

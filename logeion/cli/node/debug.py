@@ -16,10 +16,11 @@ from pathlib import Path
 import click
 
 from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
-from logeion.cli.kit.common import NO_CONNECTION, TIMEOUT, CliError, connection_options, format_count, format_size
+from logeion.cli.kit.common import NO_CONNECTION, TIMEOUT, CliError, connection_options, format_size
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.node.doctor import run_checks
+from logeion.wording import format_count
 
 OF_CLUSTER = {"tree.json": "/api/tree", "faults.json": "/api/chaos", "metrics.txt": "/metrics/cluster"}
 OF_NODE = {

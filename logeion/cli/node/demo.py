@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from logeion.cli.kit.common import CliError, as_cli_error
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from types import FrameType
@@ -269,7 +270,7 @@ class Demo:
         ]
         self.killed_at = killed_at
         what = f"node {node}" if self.nodes else f"a worker process of node {node}"
-        what += f", leader of {len(self.victims)} partition{'s' * (len(self.victims) != 1)}"
+        what += f", leader of {format_count(len(self.victims), 'partition')}"
         self.report.killed = f"{what} (pid {pid}, kill -9)"
         return True
 

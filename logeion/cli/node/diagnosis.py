@@ -7,10 +7,11 @@ from typing import Literal, NamedTuple
 
 from logeion.actors.metadata.features import ON_DEMAND
 from logeion.addresses import is_loopback
-from logeion.cli.kit.common import format_count, format_size
+from logeion.cli.kit.common import format_size
 from logeion.client.admin.health import SLOW_SYNC_MS, Health
 from logeion.client.admin.operations import Feature, NodeState
 from logeion.console.host_facts import HostFacts
+from logeion.wording import format_count
 
 # A gateway takes 10,000 connections by default, and needs files beside them.
 OPEN_FILES = 16_384

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, RETENTIONS, SAFETY_VERSION, format_nodes
+from logeion.actors.metadata.safety import FLUSH, MIN_ISR, RANKS, RETENTIONS, SAFETY_VERSION
 from logeion.actors.settings.as_typed import normalize_value
 from logeion.cli.node.diagnosis import Finding
 from logeion.log.config import TOPIC_CONFIGS
+from logeion.wording import format_nodes
 
 # Besides the defaults of topics: the settings that decide how many copies data has, how long it stays, and who gets it.
 COMPARED = (
@@ -40,7 +41,7 @@ def find_setting_differences(described: Mapping[int, Mapping[str, str]]) -> Iter
                 nodes[file[key]].append(node)
         if len(nodes) < 2:
             continue
-        values = "; ".join(f"{value or 'empty'} on {format_nodes(some)}" for value, some in nodes.items())
+        values = "; ".join(f"{value or 'empty'} on {format_nodes(some, ', ')}" for value, some in nodes.items())
         found = f"the files differ in {key}: {values}"
         advice = "give all nodes the same value, and restart those that you change"
         # A value that was set at run time may hide the difference.

@@ -23,7 +23,6 @@ from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     connection_options,
-    format_count,
     output_option,
     print_json,
     run_with_cluster_client,
@@ -39,6 +38,7 @@ from logeion.client.admin.operations import Feature, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.console.host_facts import HostFacts, collect_host_facts
 from logeion.errors import ClusterAuthorizationFailedError, ConfigError, LogeionError, TopicAuthorizationFailedError
+from logeion.wording import format_count
 
 HERE = "this host"
 COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}

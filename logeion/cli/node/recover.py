@@ -14,13 +14,13 @@ from logeion.cli.kit.common import (
     check_platform_supported,
     confirm_or_abort,
     connection_options,
-    format_count,
     run_with_cluster_client,
     translate_file_errors,
     yes_option,
 )
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import print_out
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.actors.controller.recovery import SurvivorReport

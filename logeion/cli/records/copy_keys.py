@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator
 from msgspec.structs import replace
 
 from logeion.admin_api.selection import Selection
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.terminal import print_err
 from logeion.cli.records.copy_ranges import NAMED_MAX, report_gaps
 from logeion.cli.records.copy_target import Side, resolve_ranges
@@ -25,6 +24,7 @@ from logeion.client.positions import Start, TopicPartition
 from logeion.errors import TopicAuthorizationFailedError
 from logeion.log.config import LogConfig
 from logeion.wire.records import Record
+from logeion.wording import format_count
 
 _ALL_COMMITTED = Wanted(Start("start"), Start("end"), (), Selection(committed=True))
 

@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
 from logeion.cli.backups.filling import FILLING, is_being_filled
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.terminal import print_err
 from logeion.client.admin.admin import Admin, ConfigValue
 from logeion.client.admin.retention import is_unchosen
@@ -21,6 +20,7 @@ from logeion.errors import (
 )
 from logeion.log.config import VALIDATION_CONFIGS, is_true
 from logeion.wire.copies import MARK, SOURCE_ID
+from logeion.wording import format_count
 
 # The values that the lenient settings get at the end. None stands for the cluster's default.
 type Due = dict[str, str | None]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from logeion.admin_api.selection import may_have_schema_id
-from logeion.cli.kit.common import CliError, as_cli_error, confirm_or_abort, format_count
+from logeion.cli.kit.common import CliError, as_cli_error, confirm_or_abort
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err
 from logeion.cli.records.copy_keys import check_deleted_keys, may_have_lost_tombstones
@@ -40,6 +40,7 @@ from logeion.client.producer.too_large import DEFAULT_BYTES, may_be_too_large
 from logeion.errors import InvalidRecordError, InvalidTimestampError, KafkaError, LogeionError, OffsetOutOfRangeError
 from logeion.wire.batch import BatchHeader
 from logeion.wire.records import Record
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.cli.records.copy_schemas import SchemaCheck

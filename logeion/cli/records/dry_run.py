@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import IO, Any
 
-from logeion.cli.kit.common import format_count, print_json
+from logeion.cli.kit.common import print_json
 from logeion.cli.kit.terminal import print_err, print_out
 from logeion.cli.records.csv_items import CsvItems
 from logeion.cli.records.first_pass import prescan_input
 from logeion.cli.records.items import ItemSource
 from logeion.cli.records.record_json import Item
+from logeion.wording import format_count
 
 SHOWN = 5
 

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from logeion.cli.kit.common import format_count
 from logeion.cli.records.lines import Lines, begins_indented_json
 from logeion.cli.records.objects import Objects
 from logeion.cli.records.record_json import Encode, Item, is_kcat_line, parse_record_line
 from logeion.schemas.errors import PayloadError
 from logeion.transcoding import UNDECODABLE, Transcoder, UnreadableError, identify_binary_file
 from logeion.wire.error_base import Portable
+from logeion.wording import format_count
 
 JSON_FORM = 'write {"value": "…", "key": "…", "headers": [["name", "value"]], "partition": 0, "timestamp": ms}'
 ONE_A_LINE = "`jq -c .` puts each object on one line, and `jq -c '.[]'` each object of a list"

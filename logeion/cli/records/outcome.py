@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from logeion.cli.kit.common import format_count
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.producer.batches import OutgoingBatch

@@ -14,7 +14,6 @@ from logeion.cli.kit.common import (
     CliError,
     as_cli_error,
     connection_options,
-    format_count,
     output_option,
     print_json,
     run_with_cluster_client,
@@ -25,6 +24,7 @@ from logeion.cli.kit.registry import registry_url_option, run_with_registry
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal, stdout_is_terminal
 from logeion.cli.kit.units import Duration
 from logeion.cli.records.csv_options import build_reader_options, csv_options
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import IO
 
-from logeion.cli.kit.common import CliError, format_count
+from logeion.cli.kit.common import CliError
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import flush_stdout, print_err, print_out
@@ -26,6 +26,7 @@ from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import Delivery, Producer
 from logeion.client.producer.record_bytes import record_size_upper_bound
 from logeion.errors import KafkaError, UnknownTopicOrPartitionError
+from logeion.wording import format_count
 
 # The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.
 LAST_ANSWERS_S = 0.5

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 import msgspec
 
-from logeion.cli.kit.common import CliError, as_cli_error, format_count, run_with_cluster_client
+from logeion.cli.kit.common import CliError, as_cli_error, run_with_cluster_client
 from logeion.cli.kit.names import require_topic
 from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal
@@ -31,6 +31,7 @@ from logeion.client.record_lines import Decoded
 from logeion.errors import TopicAuthorizationFailedError
 from logeion.schemas.framing import KEY_HEADER, parse_wire_format
 from logeion.wire.records import Record
+from logeion.wording import format_count, pluralize
 
 if TYPE_CHECKING:
     from logeion.cli.records.decoding import Decoding
@@ -166,7 +167,7 @@ class Tombstones:
         found = [key for key in self._stored if key in self._places]
         for key in found[:NAMED_MAX]:
             numbers = sorted({place.partition for place in self._places[key]})
-            print_err(f"{_show(key)} is in partition{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))}")
+            print_err(f"{_show(key)} is in {pluralize('partition', len(numbers))} {', '.join(map(str, numbers))}")
         if len(found) > NAMED_MAX:
             print_err(f"{format_count(len(found) - NAMED_MAX, 'other key')} found too")
         if missing:

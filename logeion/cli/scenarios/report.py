@@ -10,10 +10,9 @@ from itertools import pairwise
 
 import msgspec
 
-from logeion.cli.kit.common import format_count
 from logeion.cli.kit.screen import align_columns, escaped_text_cell, print_screen_once
 from logeion.cli.kit.terminal import print_out
-from logeion.cli.kit.units import format_duration
+from logeion.wording import format_age, format_count
 
 # The last record before a fault may come a little before the fault's step begins.
 EARLY_S = 0.05
@@ -120,7 +119,7 @@ def print_report(report: ScenarioReport) -> None:
             f"{step.write_gap_ms} ms",
             f"{step.read_gap_ms} ms",
             sum(step.errors.values()),
-            "-" if step.recovered_s is None else format_duration(step.recovered_s),
+            "-" if step.recovered_s is None else format_age(step.recovered_s * 1000, precise=True),
             step.what,
         )
         for step in report.steps

@@ -15,7 +15,6 @@ from logeion.cli.kit.common import (
     CliError,
     confirm_or_abort,
     connection_options,
-    format_count,
     output_option,
     print_json,
     print_table,
@@ -38,6 +37,7 @@ from logeion.cli.kit.terminal import (
     translate_stdout_errors,
 )
 from logeion.schemas.compatibility import LEVELS
+from logeion.wording import format_count
 
 if TYPE_CHECKING:
     from logeion.client.codecs import SchemaDefinition

@@ -9,12 +9,13 @@ import click
 
 from logeion.admin_api.steering import Tree
 from logeion.cli.kit import profiles
-from logeion.cli.kit.common import CliError, format_count, run_with_cluster_client
+from logeion.cli.kit.common import CliError, run_with_cluster_client
 from logeion.cli.kit.registry import run_with_registry
 from logeion.cli.kit.steering import AnyNode
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.net.cluster import Cluster
+from logeion.wording import format_count
 
 from .session import Session
 

@@ -11,7 +11,7 @@ from logeion.admin_api.shapes import Event
 from logeion.findings.finding import Finding, build_command_args
 from logeion.progress.facts import COMMAND_CLIENT
 from logeion.progress.states import ATTEMPTS
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age
 
 from .... import messages as m
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from logeion.console.host_facts import certificate_expiry
 from logeion.findings.finding import Finding, Level
 from logeion.findings.kinds import ERROR_DAYS, WARNING_DAYS
-from logeion.progress.verdict import format_age
+from logeion.wording import format_age
 
 from ....component import Component
 from ....runtime.system import System
