@@ -1,7 +1,8 @@
-"""What a program knows of itself as an instance under ``logeion run``. Elsewhere only ``bootstrap`` counts.
+"""What a program tells ``logeion run``, which runs it as an instance. See docs/use/programs.md.
 
 The runner passes an id and a state folder in the environment. The program answers in two ways: by lines on the progress
-pipe, which show that it does not hang, and by files in the state folder, which name its groups.
+pipe, which show that it does not hang, and by files in the state folder, which name its groups. Without a runner,
+``Progress`` and ``keep_partitions`` do nothing.
 """
 
 from __future__ import annotations
@@ -18,6 +19,9 @@ from typing import BinaryIO
 
 from logeion.profile_files import MISTAKEN_VARIABLES
 from logeion.wire.errors import ConfigError
+
+# The other names are for Logeion's own code.
+__all__ = ["Progress", "keep_partitions"]
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -82,14 +86,20 @@ def own_id(given: str) -> str:
 
 
 def keep_partitions(group: str) -> None:
-    """Asks the runner to leave this instance's partitions unread during a restart: their state is costly to move."""
+    """Asks the runner to leave this instance's partitions unread during a restart: their state is costly to move.
+
+    It concerns the instance's members of ``group``. Raises OSError if the state folder cannot be written.
+    """
     if (path := _group_state_file(group, KEEP)) is not None:
         path.write_text(group, encoding="utf-8")
 
 
 class Progress:
-    """The signs of life of one loop. After the first ``alive``, the runner ends an instance whose loop is silent for
-    ``limit_s``."""
+    """The signs of life of one loop.
+
+    ``loop`` names it among the loops of the program. After the first ``alive``, the runner ends an instance whose loop
+    is silent for ``limit_s`` seconds.
+    """
 
     def __init__(self, loop: str, limit_s: float = 300.0) -> None:
         self._pipe = os.environ.get(PROGRESS) if name() else None

@@ -23,6 +23,7 @@ PAGES = {
     "logeion.aio": ("aio.md", "Asyncio client"),
     "logeion.streams": ("streams.md", "Streams API"),
     "logeion.database": ("database.md", "Database API"),
+    "logeion.client.instance": ("instance.md", "Instance API"),
     "logeion.testing": ("testing.md", "Testing API"),
     "logeion.otel": ("otel.md", "OpenTelemetry API"),
     "logeion.csv": ("csv.md", "CSV API"),

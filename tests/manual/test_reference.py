@@ -55,6 +55,7 @@ MODULES = [
     "",
     ".aio",
     ".client",
+    ".client.instance",
     ".errors",
     ".streams",
     ".testing",
