@@ -25,7 +25,7 @@ ANSWER_S = 20.0
 LOGEION = (sys.executable, "-m", "logeion")
 # These commands start no process and run no code of the user, so a fork can run them. tests/forks.py sets the server.
 CLIENT_COMMANDS = {
-    *("acl", "actor", "actors", "backup", "chaos", "cluster", "consume", "group", "job", "log", "mirror", "mute"),
+    *("acl", "actor", "actors", "backup", "chaos", "cluster", "consume", "group", "log", "mirror", "mute"),
     *("produce", "program", "queue", "quota", "tiering", "topic", "transaction", "tree", "user"),
 }
 fork_server: ForkServer | None = None
