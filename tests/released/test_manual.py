@@ -47,6 +47,11 @@ DIFFERENCES = [
         "operate/troubleshooting.md", r"retention\.ms=3600000$", r"\g<0> --yes", "`topic config`, `cluster config`"
     ),
 ]
+# Other results that today's tests expect already, each with the words of its step.
+EXPECTED_DIFFERENCES = {
+    "troubleshooting.md: a slow consumer is at risk only if its topic has a retention": "`time_left_ms`",
+    "datadog.md: after SIGTERM, billing.py dies of the signal, and does not exit with 143": "dies of the signal",
+}
 
 # By the names of the pages: the file of their tests, and the words for `-k`. The blocks of other pages are unchanged.
 RUNS = {
@@ -140,4 +145,5 @@ def test_each_example_of_settings_is_valid(texts: dict[Path, str], tmp_path: Pat
 
 def test_each_difference_has_its_upgrade_step() -> None:
     text = " ".join(((ROOT / "CHANGELOG.md").read_text() + (ROOT / "docs/operate/upgrading.md").read_text()).split())
-    assert [difference for difference in DIFFERENCES if difference.step not in text] == []
+    steps = [*(difference.step for difference in DIFFERENCES), *EXPECTED_DIFFERENCES.values()]
+    assert [step for step in steps if step not in text] == []
