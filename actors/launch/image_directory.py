@@ -1,4 +1,4 @@
-"""Chooses the data directory of the container image. See docs/reference/node-limits.md#containers."""
+"""Chooses the data directory of the container image. See docs/reference/containers.md#defaults."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The files that a node makes in its data directory, their modes and their removal. A user's may lie beside them.
 
-A name that is missing here survives ``--fresh``. See docs/reference/node-limits.md#other-files-in-the-data-directory.
+A name that is missing here survives ``--fresh``. See docs/reference/disks.md#other-files-in-the-data-directory.
 """
 
 from __future__ import annotations

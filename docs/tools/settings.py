@@ -25,7 +25,7 @@ AT_RUN_TIME = {
     resources.TOPIC: (
         "Topic settings",
         "Set them with `logeion topic config NAME --set KEY=VALUE`. Three\n"
-        "[safety settings](../operate/settings.md#safety-settings) take their defaults from the whole cluster.",
+        "[safety settings](shared-settings.md#safety-settings) take their defaults from the whole cluster.",
     ),
     resources.BROKER: ("Cluster settings", "Set them with `logeion cluster config`; for one broker, add `--node`."),
     resources.GROUP: (
@@ -46,7 +46,7 @@ OWN_DEFAULTS = {
     "logeion.flush": "[`storage.flush`](#storage)",
     "max.connections": "[`limits.connections`](#limits)",
     "max.connections.per.ip": "[`limits.connections_per_address`](#limits)",
-    "min.insync.replicas": "`1`; [`2` in a new cluster](../operate/settings.md#safety-settings) of 3 or more voters",
+    "min.insync.replicas": "`1`; [`2` in a new cluster](shared-settings.md#safety-settings) of 3 or more voters",
 }
 OF_CLIENTS = {
     client.ClientSettings: ("Connection", "For `connect`, and for a `Producer`, `Consumer` or `Admin` made directly."),

@@ -11,6 +11,7 @@ import click
 import pytest
 
 import logeion
+from docs.tools.reference import HAND_WRITTEN
 from logeion.cli.main import cli
 from tests.cli.terminals import Session
 from tests.harness.broker import running_broker
@@ -91,8 +92,7 @@ def test_no_page_sends_its_reader_to_a_java_tool() -> None:
 def test_each_command_and_flag_that_a_guide_names_exists() -> None:
     """Not all of them can run in a test, as those with a host of the reader's."""
     pages = [*PAGE.parent.glob("*.md"), *PAGE.parents[1].glob("recipes/*.md")]
-    for name in ("client-metrics", "formats", "kafka-differences", "permissions", "rare-cases"):
-        pages.append(PAGE.parents[1] / f"reference/{name}.md")
+    pages += [PAGE.parents[1] / "reference" / name for name in HAND_WRITTEN]
     text = "\n".join(page.read_text(encoding="utf-8") for page in pages)
     lines = re.findall(r"(?:`|^|[$|] )logeion ([a-z][^`|#;>\n]*)", text, re.MULTILINE)
     assert len(lines) > 50

@@ -43,7 +43,7 @@ def impatient(db, kind):
 
 
 def widening(kind):
-    page = (ROOT / "docs/reference/node-limits.md").read_text()
+    page = (ROOT / "docs/operate/upgrading.md").read_text()
     postgres, mysql = re.findall(r"ALTER TABLE logeion_outbox_locks[^`]*", page)
     return postgres if kind == "postgresql" else mysql
 

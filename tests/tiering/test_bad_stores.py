@@ -112,7 +112,7 @@ def test_a_large_producer_snapshot_reaches_a_new_follower_in_parts(
 
 @pytest.mark.second_tier
 def test_the_manual_has_the_requests_of_a_day() -> None:
-    assert requests.table() in (Path(__file__).parents[2] / "docs/reference/node-limits.md").read_text()
+    assert requests.table() in (Path(__file__).parents[2] / "docs/reference/tiering.md").read_text()
 
 
 def test_a_record_from_the_future_keeps_no_uploaded_segment_on_the_disk(rig: Rig, leader: Host) -> None:
