@@ -1,4 +1,4 @@
-"""Checks of the tree that no linter makes: the two room links, links and file names in documents, the wheel's files.
+"""Checks of the tree that no linter makes: the two room links, the links, files and commits in documents, the wheel.
 
 `python .ci/check_tree.py` prints one line a fault and exits 1 if there is any; `--wheel DIR` only builds the wheel.
 """
@@ -40,6 +40,8 @@ SOURCE_PATH = re.compile(r"(?<![\w/.*-])\w[\w/]*\.py\b|(?<=`)(?:actors|bench|cli
 # A file that the page itself shows, with its name in the first line.
 SHOWN_FILE = re.compile(r"^```python\n# ([\w/]+\.py)\b", re.MULTILINE)
 NAMED_SECTION = re.compile(r"\b(?:docs/(?:design|internals)/[\w-]+|ARCHITECTURE)\.md(?:#[\w-]+)?")
+# Seven or more hex digits that stand alone, with a letter and a digit among them.
+COMMIT = re.compile(r"(?<![\w./#-])(?=\d*[a-f])(?=[a-f]*\d)[0-9a-f]{7,40}(?![\w-])")
 RUN_MODULE = re.compile(r"-m ((?:bench|logeion|tests)(?:\.\w+)+)")
 
 
@@ -108,6 +110,23 @@ def name_faults(files: list[Path]) -> Iterator[str]:
                     yield f"{name}: no module {module}"
 
 
+def commit_faults(files: list[Path]) -> Iterator[str]:
+    """A document names only commits that a clone has. A shallow clone cannot tell."""
+
+    def run_git(*words: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(["git", *words], cwd=ROOT, check=False, capture_output=True, text=True)
+
+    if run_git("rev-parse", "--is-shallow-repository").stdout.strip() != "false":
+        return
+    for name in files:
+        if name.suffix == ".md":
+            text = FENCE.sub("", (ROOT / name).read_text(encoding="utf-8"))
+            text = re.sub(r"(?s)<!-- figures: .*?<!-- /figures -->|The tables name commits .*?\n\n", "", text)
+            for commit in sorted(set(COMMIT.findall(text))):
+                if run_git("merge-base", "--is-ancestor", commit, "HEAD").returncode:
+                    yield f"{name}: no commit {commit} in the history"
+
+
 def copy_tree(files: list[Path], into: Path) -> None:
     for name in files:
         (into / name).parent.mkdir(parents=True, exist_ok=True)
@@ -159,7 +178,7 @@ def main() -> int:
     if options.wheel:
         print(build_wheel(files, options.wheel))
         return 0
-    faults = [*link_faults(), *document_faults(files), *name_faults(files), *wheel_faults(files)]
+    faults = [*link_faults(), *document_faults(files), *name_faults(files), *commit_faults(files), *wheel_faults(files)]
     for fault in faults:
         print(fault, file=sys.stderr)
     if not faults:

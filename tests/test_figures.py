@@ -41,10 +41,12 @@ def test_each_step_has_a_table_and_each_table_is_shown_once():
 
 
 def test_each_kept_result_is_shown_and_names_a_commit():
+    """The results of `make release-check` are a log, which no page shows."""
     for path in results.PUBLISHED.iterdir():
         assert path.suffix == ".json", path
         result = PUBLISHED[path.stem]
-        assert any(result.origin.commit in pages.block(name, {path.stem: result}) for name in pages.TABLES), path
+        shown = any(result.origin.commit in pages.block(name, {path.stem: result}) for name in pages.TABLES)
+        assert shown != path.stem.startswith("release-"), path
         assert re.fullmatch(r"[0-9a-f]{7,}", result.origin.commit), path
         assert results.STEPS.get(path.stem) in (None, result.origin.command), path
 
@@ -233,6 +235,5 @@ def test_make_bench_refuses_at_once_what_it_would_not_publish(checkout, monkeypa
 
 
 def test_a_target_without_a_result_says_so():
-    for table in ("sim", "release"):
-        shown = pages.block(table, {"sim-queue": PUBLISHED["sim-queue"]})
-        assert "| `make sim-cluster` | - | - | - | **no result** |" in shown
+    shown = pages.block("sim", {"sim-queue": PUBLISHED["sim-queue"]})
+    assert "| `make sim-cluster` | - | - | - | **no result** |" in shown

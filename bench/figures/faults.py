@@ -1,12 +1,11 @@
-"""The tables of reliability.md: `make chaos`, `make sim` and `make release-check`."""
+"""The tables of reliability.md: `make chaos` and `make sim`."""
 
 from __future__ import annotations
 
 import statistics
 
 from bench.figures.text import Results, caption, describe_machines, distinct, number, table
-from bench.harness.release_parts import PARTS, WORLDS
-from bench.harness.results import STEPS
+from bench.harness.release_parts import WORLDS
 
 NO_RESULT = ["-", "-", "-", "**no result**"]
 
@@ -40,20 +39,8 @@ def sim(found: Results) -> list[str]:
     return [table(head, rows), f"These ran the {distinct(builds)} build."] if builds else []
 
 
-def release(found: Results) -> list[str]:
-    rows = []
-    for target in (target for targets in PARTS.values() for target in targets):
-        if (result := found.get(f"release-{target}")) is None:
-            rows.append([f"`make {target}`", *NO_RESULT])
-            continue
-        run, origin = result.figures, result.origin
-        verdict = "passed" if run["passed"] else "**failed**"
-        rows.append([f"`{origin.command}`", origin.commit, origin.build, number(run["seconds"] / 60), verdict])
-    return [table(["command", "commit", "build", "minutes", "result"], rows)]
-
-
 def list_machines(found: Results) -> list[str]:
-    return describe_machines(result for name, result in found.items() if name not in STEPS)
+    return describe_machines(result for name, result in found.items() if name == "chaos" or name.startswith("sim-"))
 
 
-TABLES = {"chaos": chaos, "sim": sim, "release": release, "fault-machines": list_machines}
+TABLES = {"chaos": chaos, "sim": sim, "fault-machines": list_machines}

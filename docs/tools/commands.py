@@ -15,7 +15,7 @@ from .markup import anchor, code, fenced, inline, prose, span, table
 
 HEAD = ("option", "default", "description")
 # An option that at least this number of commands share is described once.
-COMMON_USES = 15
+COMMON_USES = 10
 Row = tuple[str, str, str]
 
 
@@ -68,7 +68,8 @@ def section(command: click.Command, path: str, common: list[Row]) -> Iterator[st
     below, rows = names_below(command), options(command)
     arguments = [argument(found) for found in command.params if isinstance(found, click.Argument)]
     yield f"{'#' * min(len(path.split()), 3)} `{path}`"
-    yield fenced(" ".join([path, *["[OPTIONS]"] * bool(rows), *arguments, *["COMMAND"] * bool(below)]), "text")
+    if arguments:
+        yield fenced(" ".join([path, *["[OPTIONS]"] * bool(rows), *arguments, *["COMMAND"] * bool(below)]), "text")
     yield prose(inspect.cleandoc(command.help))
     yield table(HEAD, (row for row in rows if row not in common))
     if shared := [re.findall(r"--[\w-]+", row[0])[0] for row in rows if row in common]:

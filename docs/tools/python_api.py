@@ -27,9 +27,6 @@ PAGES = {
     "logeion.otel": ("otel.md", "OpenTelemetry API"),
     "logeion.csv": ("csv.md", "CSV API"),
     "logeion.errors": ("errors.md", "Errors"),
-    "logeion.compat.kafka": ("kafka-python.md", "kafka-python API"),
-    "logeion.compat.kafka.errors": ("kafka-python-errors.md", "kafka-python errors"),
-    "logeion.compat.kafka.admin": ("kafka-python-admin.md", "kafka-python admin types"),
     "logeion.client": ("low-level.md", "Low-level client"),
 }
 # The first word in the docstring of what has a public name, but is meant for Logeion's own code. It is left out.
@@ -87,6 +84,17 @@ def methods_of(kind: type) -> dict[str, Any]:
     return found
 
 
+def blocking_twin(name: str, kind: type) -> type | None:
+    """The class of ``logeion`` that has the name of this class of ``logeion.aio``."""
+    twin = offered("logeion").get(name)
+    return twin if twin is not kind and offered("logeion.aio").get(name) is kind else None
+
+
+def is_alike(method: Any, other: Any) -> bool:
+    """Whether the reference would say the same of both, apart from ``async``."""
+    return other is not None and (doc(method), signature("", method)) == (doc(other), signature("", other))
+
+
 class Api:
     def __init__(self) -> None:
         self.links: dict[Any, str] = {}
@@ -116,11 +124,12 @@ class Api:
             yield from fixtures()
         linked = {name: thing for name, thing in names.items() if is_ours(thing) and thing not in ERRORS.values()}
         yield "## Names"
-        listed = [name for name in names if module != "logeion.errors" or names[name] not in ERRORS.values()]
-        yield table(("name", "description"), (self.row(module, name, names[name]) for name in listed))
-        for name, thing in sorted(linked.items(), key=lambda item: (is_error(item[1]), inspect.isclass(item[1]))):
-            if self.links[thing] != page + anchor(self.heading(name, thing)):
-                continue
+        own = {n: thing for n, thing in linked.items() if self.links[thing] == page + anchor(self.heading(n, thing))}
+        rows = (self.row(module, name, thing) for name, thing in names.items() if name in own or not is_ours(thing))
+        yield table(("name", "description"), rows)
+        if others := [f"[`{name}`]({self.links[thing]})" for name, thing in linked.items() if name not in own]:
+            yield f"Described elsewhere: {', '.join(others)}."
+        for name, thing in sorted(own.items(), key=lambda item: (is_error(item[1]), inspect.isclass(item[1]))):
             if inspect.isclass(thing):
                 yield from self.of_class(name, thing)
             else:
@@ -133,9 +142,7 @@ class Api:
         if not is_ours(thing):
             home = "logeion.wire.error_base" if thing is ERRORS else module
             return code(name), inline(assignments(tree(home).body)[name].doc)
-        link = "errors.md#protocol-errors" if thing in ERRORS.values() else self.links[thing]
-        alias = f"Logeion's `{thing.__name__}`. " if name != thing.__name__ else ""
-        return f"[`{name}`]({link.removeprefix(PAGES[module][0])})", alias + summary(doc(thing))
+        return f"[`{name}`]({anchor(self.heading(name, thing))})", summary(doc(thing))
 
     def of_class(self, name: str, kind: type, *, imported: bool = False) -> Iterator[str]:
         bases = list(filter(is_ours, kind.__mro__))
@@ -167,9 +174,15 @@ class Api:
                 public = {n: value for n, value in public.items() if n not in same}
                 if same:
                     yield f"Inherited from [`{base.__name__}`]({self.links[base]}): {', '.join(map(code, same))}."
+        twin = blocking_twin(name, kind)
+        alike = {n: value for n, value in public.items() if twin and is_alike(value, methods_of(twin).get(n))}
+        for title, waits in (("As in {}, but with `await`", True), ("As in {}", False)):
+            if same := [n for n, value in alike.items() if inspect.iscoroutinefunction(value) == waits]:
+                yield f"{title.format(f'the blocking [`{name}`]({self.links[twin]})')}: {', '.join(map(code, same))}."
         for method, value in public.items():
-            yield f"### `{name}.{method}`"
-            yield from self.function(method, value)
+            if method not in alike:
+                yield f"### `{name}.{method}`"
+                yield from self.function(method, value)
 
     def function(self, name: str, function: Any) -> Iterator[str]:
         node = definition(function)

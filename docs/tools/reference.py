@@ -12,7 +12,7 @@ from logeion.cli.generate.prometheus import ALERTS
 from logeion.console.metric_table import CLUSTER_METRICS, NODE_METRICS
 from logeion.findings.kinds import KINDS, Kind
 
-from . import commands, settings
+from . import commands, compat, settings
 from .markup import code, inline, table
 from .python_api import Api
 
@@ -26,7 +26,6 @@ HAND_WRITTEN = (
     "http-api.md",
     "kafka-differences.md",
     "node-limits.md",
-    "older-releases.md",
     "permissions.md",
     "rare-cases.md",
     "readers.md",
@@ -75,6 +74,7 @@ def pages() -> dict[str, str]:
         "settings.md": settings.server_page(),
         "client-options.md": settings.client_page(),
         "metrics.md": metrics_page(),
+        "python/kafka-python.md": compat.page(),
         **{f"python/{name}": blocks for name, blocks in Api().pages()},
     }
     return {name: "\n\n".join([title, NOTICE, *filter(None, rest)]) + "\n" for name, (title, *rest) in found.items()}

@@ -76,7 +76,7 @@ def test_a_worker_that_may_not_describe_the_cluster_leaves_the_default():
 
 def check_cluster_that_keeps_30_days(bootstrap, folder):
     """Its offsets last seven days, so 0.4.0 gave letters seven days."""
-    section = (ROOT / "docs/operate/upgrading.md").read_text().partition("## From 0.4.0")[2]
+    section = (ROOT / "docs/operate/upgrading.md").read_text().partition("### Dead letters with a shortened")[2]
     script, commands = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:2]
     (folder / "shortened.py").write_text(script)
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"

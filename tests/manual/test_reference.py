@@ -26,6 +26,7 @@ from logeion.actors.settings.resources import TABLES
 from logeion.cli.main import cli
 from logeion.client import Cluster, Consumer, Producer, settings
 from logeion.client.producer.producer import REQUEST_BYTES_MAX
+from logeion.compat import kafka
 from logeion.testing import secured_broker
 from logeion.wire.mirrors import MirrorDefinition, Source
 from tests.harness.broker import running_broker
@@ -51,17 +52,7 @@ SLOW_METRICS = (
     *("_absent_seconds", "_present_seconds", "_at_risk", "_falling_behind_seconds"),
     *("_beyond_end_offsets", "_skipped_records", "_dead_ratio", "queue_standstill_attempts", "_retired"),
 )
-MODULES = [
-    "",
-    ".aio",
-    ".client",
-    ".errors",
-    ".streams",
-    ".testing",
-    ".compat.kafka",
-    ".compat.kafka.admin",
-    ".compat.kafka.errors",
-]
+MODULES = ["", ".aio", ".client", ".errors", ".streams", ".testing"]
 
 
 def rows(text: str) -> dict[str, list[str]]:
@@ -89,7 +80,7 @@ def output(*words: str) -> str:
 def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
     loaded = importlib.import_module(module)
     (page,) = (text for text in PAGES.values() if text.partition("\n")[0].endswith(f"`{module}`"))
-    listed = rows(page)
+    listed = {*rows(page), *re.findall(r"`(\w+)`", "".join(re.findall(r"^Described elsewhere: .*", page, re.M)))}
     for name in getattr(loaded, "__all__", dir(loaded)):
         thing = getattr(loaded, name)
         if name[0] == "_" or inspect.ismodule(thing) or not getattr(thing, "__module__", module).startswith("logeion"):
@@ -97,7 +88,7 @@ def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
         assert (name in listed) != is_internal(thing), name
         if not inspect.isclass(thing) or issubclass(thing, Exception):
             continue
-        home = re.search(rf"^\| \[`{name}`\]\((.*?)#", page, re.M)[1]
+        home = re.search(rf"\[`{name}`\]\((.*?)#", sections(page)["Names"])[1]
         text = sections(PAGES[f"python/{home}"] if home else page)[f"class {name}"]
         ours = (base for base in thing.__mro__ if base.__module__.startswith("logeion"))
         for member in {member for base in ours for member in vars(base) if member[0] != "_"}:
@@ -109,6 +100,18 @@ def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
             if entry and callable(method := getattr(thing, member)):
                 assert set(inspect.signature(method).parameters) <= {"self", *re.findall(r"(\w+): ", entry)}
                 assert "async def" in entry or not inspect.iscoroutinefunction(method)
+
+
+def test_the_page_of_kafka_pythons_names_lists_each_name_and_method() -> None:
+    page = PAGES["python/kafka-python.md"]
+    for module in ("logeion.compat.kafka", "logeion.compat.kafka.admin", "logeion.compat.kafka.errors"):
+        loaded, text = importlib.import_module(module), sections(page).get(module, page)
+        classes = [name for name, thing in vars(loaded).items() if name[0] != "_" and inspect.isclass(thing)]
+        assert [name for name in getattr(loaded, "__all__", classes) if f"`{name}`" not in text] == []
+    for kind in (kafka.KafkaConsumer, kafka.KafkaProducer, kafka.KafkaAdminClient):
+        methods = [name for name, method in inspect.getmembers(kind, inspect.isfunction) if not is_internal(method)]
+        text = sections(page)[f"class {kind.__name__}"]
+        assert [name for name in methods if name[0] != "_" and f"`{name}`" not in text] == []
 
 
 def test_no_page_shows_what_is_internal() -> None:
@@ -185,7 +188,9 @@ def test_the_stated_defaults_of_client_options_are_those_of_the_code() -> None:
 
 
 def test_every_entry_has_a_description() -> None:
-    generated = r"```.*?```|^(See \[|Base: |Module: |Members: |Supports: |Commands: |Inherited |\[Common|\|)[^\n]*"
+    generated = (
+        r"```.*?```|^(See \[|Base: |Module: |Members: |Supports: |Commands: |Inherited |As in |\[Common|\|)[^\n]*"
+    )
     for page, text in PAGES.items():
         for line in re.findall(r"^\| \[?`.*", text, re.M):
             assert re.split(r"Values:|Range:|Type:|Required", line[:-1].rpartition(" | ")[2])[0].strip(), (page, line)
