@@ -64,10 +64,14 @@ def names_below(command: click.Command) -> list[str]:
     return command.list_commands(click.Context(command)) if isinstance(command, click.Group) else []
 
 
+def heading(path: str) -> str:
+    return f"{'#' * min(len(path.split()), 3)} `{path}`"
+
+
 def section(command: click.Command, path: str, common: list[Row]) -> Iterator[str]:
     below, rows = names_below(command), options(command)
     arguments = [argument(found) for found in command.params if isinstance(found, click.Argument)]
-    yield f"{'#' * min(len(path.split()), 3)} `{path}`"
+    yield heading(path)
     if arguments:
         yield fenced(" ".join([path, *["[OPTIONS]"] * bool(rows), *arguments, *["COMMAND"] * bool(below)]), "text")
     yield prose(inspect.cleandoc(command.help))
@@ -78,6 +82,12 @@ def section(command: click.Command, path: str, common: list[Row]) -> Iterator[st
         yield "Commands: " + ", ".join(f"[`{name}`]({anchor(f'{path} {name}')})" for name in below) + "."
     else:
         yield prose(inspect.cleandoc(command.epilog or ""))
+
+
+def first_name(command: click.Command, commands: dict[str, click.Command]) -> str:
+    """The first command with the same help and options, as `group redrive` is for `queue redrive`."""
+    same = (path for path, other in commands.items() if other.help == command.help)
+    return next(path for path in same if options(commands[path]) == options(command))
 
 
 def page() -> Iterator[str]:
@@ -94,4 +104,7 @@ def page() -> Iterator[str]:
     yield "## Common options"
     yield table(HEAD, common)
     for path, command in commands.items():
-        yield from section(command, path, common)
+        if (first := first_name(command, commands)) == path:
+            yield from section(command, path, common)
+        else:
+            yield from (heading(path), f"The same as [`{first}`]({anchor(first)}).")

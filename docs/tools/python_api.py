@@ -85,8 +85,8 @@ def methods_of(kind: type) -> dict[str, Any]:
 
 
 def blocking_twin(name: str, kind: type) -> type | None:
-    """The class of ``logeion`` that has the name of this class of ``logeion.aio``."""
-    twin = offered("logeion").get(name)
+    """The class of ``logeion`` that does the work of this class of ``logeion.aio``."""
+    twin = offered("logeion").get("Consumer" if name == "Subscriber" else name)
     return twin if twin is not kind and offered("logeion.aio").get(name) is kind else None
 
 
@@ -125,8 +125,11 @@ class Api:
         linked = {name: thing for name, thing in names.items() if is_ours(thing) and thing not in ERRORS.values()}
         yield "## Names"
         own = {n: thing for n, thing in linked.items() if self.links[thing] == page + anchor(self.heading(n, thing))}
-        rows = (self.row(module, name, thing) for name, thing in names.items() if name in own or not is_ours(thing))
-        yield table(("name", "description"), rows)
+        errors = [name for name, thing in own.items() if is_error(thing)]
+        listed = [name for name, thing in names.items() if (name in own or not is_ours(thing)) and name not in errors]
+        yield table(("name", "description"), (self.row(module, name, names[name]) for name in listed))
+        if errors:
+            yield "Errors: " + ", ".join(f"[`{name}`]({anchor(f'class {name}')})" for name in errors) + "."
         if others := [f"[`{name}`]({self.links[thing]})" for name, thing in linked.items() if name not in own]:
             yield f"Described elsewhere: {', '.join(others)}."
         for name, thing in sorted(own.items(), key=lambda item: (is_error(item[1]), inspect.isclass(item[1]))):
@@ -176,9 +179,9 @@ class Api:
                     yield f"Inherited from [`{base.__name__}`]({self.links[base]}): {', '.join(map(code, same))}."
         twin = blocking_twin(name, kind)
         alike = {n: value for n, value in public.items() if twin and is_alike(value, methods_of(twin).get(n))}
-        for title, waits in (("As in {}, but with `await`", True), ("As in {}", False)):
-            if same := [n for n, value in alike.items() if inspect.iscoroutinefunction(value) == waits]:
-                yield f"{title.format(f'the blocking [`{name}`]({self.links[twin]})')}: {', '.join(map(code, same))}."
+        for remark, waits in ((", but with `await`", True), ("", False)):
+            if same := [code(n) for n, value in alike.items() if inspect.iscoroutinefunction(value) == waits]:
+                yield f"As in the blocking [`{twin.__name__}`]({self.links[twin]}){remark}: {', '.join(same)}."
         for method, value in public.items():
             if method not in alike:
                 yield f"### `{name}.{method}`"

@@ -80,7 +80,10 @@ def output(*words: str) -> str:
 def test_every_public_name_member_and_parameter_is_there(module: str) -> None:
     loaded = importlib.import_module(module)
     (page,) = (text for text in PAGES.values() if text.partition("\n")[0].endswith(f"`{module}`"))
-    listed = {*rows(page), *re.findall(r"`(\w+)`", "".join(re.findall(r"^Described elsewhere: .*", page, re.M)))}
+    listed = {
+        *rows(page),
+        *re.findall(r"`(\w+)`", "".join(re.findall(r"^(?:Errors|Described elsewhere): .*", page, re.M))),
+    }
     for name in getattr(loaded, "__all__", dir(loaded)):
         thing = getattr(loaded, name)
         if name[0] == "_" or inspect.ismodule(thing) or not getattr(thing, "__module__", module).startswith("logeion"):
@@ -107,7 +110,8 @@ def test_the_page_of_kafka_pythons_names_lists_each_name_and_method() -> None:
     for module in ("logeion.compat.kafka", "logeion.compat.kafka.admin", "logeion.compat.kafka.errors"):
         loaded, text = importlib.import_module(module), sections(page).get(module, page)
         classes = [name for name, thing in vars(loaded).items() if name[0] != "_" and inspect.isclass(thing)]
-        assert [name for name in getattr(loaded, "__all__", classes) if f"`{name}`" not in text] == []
+        names = [name for name in getattr(loaded, "__all__", classes) if not inspect.ismodule(getattr(loaded, name))]
+        assert [name for name in names if f"`{name}`" not in text] == []
     for kind in (kafka.KafkaConsumer, kafka.KafkaProducer, kafka.KafkaAdminClient):
         methods = [name for name, method in inspect.getmembers(kind, inspect.isfunction) if not is_internal(method)]
         text = sections(page)[f"class {kind.__name__}"]
@@ -134,8 +138,9 @@ def test_every_command_and_flag_is_there() -> None:
         options, _, below = output(*path.split()[1:], "--help").partition("\nCommands:\n")
         paths += [f"{path} {name}" for name in re.findall(r"^  ([a-z][\w-]*)  ", below.partition("\n\n")[0], re.M)]
         heads = re.findall(r"^  (-.*?)(?:  |$)", options.partition("\nOptions:\n")[2], re.M)
-        shared = flag.findall(entries[path].partition("(#common-options)")[2].partition("\n")[0])
-        cells = re.findall(r"^\| (`.*?) \| ", entries[path], re.M)
+        entry = entries[same[1] if (same := re.search(r"^The same as \[`(.*?)`", entries[path], re.M)) else path]
+        shared = flag.findall(entry.partition("(#common-options)")[2].partition("\n")[0])
+        cells = re.findall(r"^\| (`.*?) \| ", entry, re.M)
         cells += [
             cell
             for cell in re.findall(r"^\| (`.*?) \| ", entries["Common options"], re.M)
