@@ -15,7 +15,7 @@ from .markup import anchor, code, fenced, inline, prose, span, table
 
 HEAD = ("option", "default", "description")
 # An option that at least this number of commands share is described once.
-COMMON_USES = 15
+COMMON_USES = 10
 Row = tuple[str, str, str]
 
 
@@ -64,11 +64,16 @@ def names_below(command: click.Command) -> list[str]:
     return command.list_commands(click.Context(command)) if isinstance(command, click.Group) else []
 
 
+def heading(path: str) -> str:
+    return f"{'#' * min(len(path.split()), 3)} `{path}`"
+
+
 def section(command: click.Command, path: str, common: list[Row]) -> Iterator[str]:
     below, rows = names_below(command), options(command)
     arguments = [argument(found) for found in command.params if isinstance(found, click.Argument)]
-    yield f"{'#' * min(len(path.split()), 3)} `{path}`"
-    yield fenced(" ".join([path, *["[OPTIONS]"] * bool(rows), *arguments, *["COMMAND"] * bool(below)]), "text")
+    yield heading(path)
+    if arguments:
+        yield fenced(" ".join([path, *["[OPTIONS]"] * bool(rows), *arguments, *["COMMAND"] * bool(below)]), "text")
     yield prose(inspect.cleandoc(command.help))
     yield table(HEAD, (row for row in rows if row not in common))
     if shared := [re.findall(r"--[\w-]+", row[0])[0] for row in rows if row in common]:
@@ -77,6 +82,12 @@ def section(command: click.Command, path: str, common: list[Row]) -> Iterator[st
         yield "Commands: " + ", ".join(f"[`{name}`]({anchor(f'{path} {name}')})" for name in below) + "."
     else:
         yield prose(inspect.cleandoc(command.epilog or ""))
+
+
+def first_name(command: click.Command, commands: dict[str, click.Command]) -> str:
+    """The first command with the same help and options, as `group redrive` is for `queue redrive`."""
+    same = (path for path, other in commands.items() if other.help == command.help)
+    return next(path for path in same if options(commands[path]) == options(command))
 
 
 def page() -> Iterator[str]:
@@ -93,4 +104,7 @@ def page() -> Iterator[str]:
     yield "## Common options"
     yield table(HEAD, common)
     for path, command in commands.items():
-        yield from section(command, path, common)
+        if (first := first_name(command, commands)) == path:
+            yield from section(command, path, common)
+        else:
+            yield from (heading(path), f"The same as [`{first}`]({anchor(first)}).")

@@ -28,9 +28,6 @@ PAGES = {
     "logeion.otel": ("otel.md", "OpenTelemetry API"),
     "logeion.csv": ("csv.md", "CSV API"),
     "logeion.errors": ("errors.md", "Errors"),
-    "logeion.compat.kafka": ("kafka-python.md", "kafka-python API"),
-    "logeion.compat.kafka.errors": ("kafka-python-errors.md", "kafka-python errors"),
-    "logeion.compat.kafka.admin": ("kafka-python-admin.md", "kafka-python admin types"),
     "logeion.client": ("low-level.md", "Low-level client"),
 }
 # The first word in the docstring of what has a public name, but is meant for Logeion's own code. It is left out.
@@ -88,6 +85,17 @@ def methods_of(kind: type) -> dict[str, Any]:
     return found
 
 
+def blocking_twin(name: str, kind: type) -> type | None:
+    """The class of ``logeion`` that does the work of this class of ``logeion.aio``."""
+    twin = offered("logeion").get("Consumer" if name == "Subscriber" else name)
+    return twin if twin is not kind and offered("logeion.aio").get(name) is kind else None
+
+
+def is_alike(method: Any, other: Any) -> bool:
+    """Whether the reference would say the same of both, apart from ``async``."""
+    return other is not None and (doc(method), signature("", method)) == (doc(other), signature("", other))
+
+
 class Api:
     def __init__(self) -> None:
         self.links: dict[Any, str] = {}
@@ -117,11 +125,15 @@ class Api:
             yield from fixtures()
         linked = {name: thing for name, thing in names.items() if is_ours(thing) and thing not in ERRORS.values()}
         yield "## Names"
-        listed = [name for name in names if module != "logeion.errors" or names[name] not in ERRORS.values()]
+        own = {n: thing for n, thing in linked.items() if self.links[thing] == page + anchor(self.heading(n, thing))}
+        errors = [name for name, thing in own.items() if is_error(thing)]
+        listed = [name for name, thing in names.items() if (name in own or not is_ours(thing)) and name not in errors]
         yield table(("name", "description"), (self.row(module, name, names[name]) for name in listed))
-        for name, thing in sorted(linked.items(), key=lambda item: (is_error(item[1]), inspect.isclass(item[1]))):
-            if self.links[thing] != page + anchor(self.heading(name, thing)):
-                continue
+        if errors:
+            yield "Errors: " + ", ".join(f"[`{name}`]({anchor(f'class {name}')})" for name in errors) + "."
+        if others := [f"[`{name}`]({self.links[thing]})" for name, thing in linked.items() if name not in own]:
+            yield f"Described elsewhere: {', '.join(others)}."
+        for name, thing in sorted(own.items(), key=lambda item: (is_error(item[1]), inspect.isclass(item[1]))):
             if inspect.isclass(thing):
                 yield from self.of_class(name, thing)
             else:
@@ -134,9 +146,7 @@ class Api:
         if not is_ours(thing):
             home = "logeion.wire.error_base" if thing is ERRORS else module
             return code(name), inline(assignments(tree(home).body)[name].doc)
-        link = "errors.md#protocol-errors" if thing in ERRORS.values() else self.links[thing]
-        alias = f"Logeion's `{thing.__name__}`. " if name != thing.__name__ else ""
-        return f"[`{name}`]({link.removeprefix(PAGES[module][0])})", alias + summary(doc(thing))
+        return f"[`{name}`]({anchor(self.heading(name, thing))})", summary(doc(thing))
 
     def of_class(self, name: str, kind: type, *, imported: bool = False) -> Iterator[str]:
         bases = list(filter(is_ours, kind.__mro__))
@@ -168,9 +178,15 @@ class Api:
                 public = {n: value for n, value in public.items() if n not in same}
                 if same:
                     yield f"Inherited from [`{base.__name__}`]({self.links[base]}): {', '.join(map(code, same))}."
+        twin = blocking_twin(name, kind)
+        alike = {n: value for n, value in public.items() if twin and is_alike(value, methods_of(twin).get(n))}
+        for remark, waits in ((", but with `await`", True), ("", False)):
+            if same := [code(n) for n, value in alike.items() if inspect.iscoroutinefunction(value) == waits]:
+                yield f"As in the blocking [`{twin.__name__}`]({self.links[twin]}){remark}: {', '.join(same)}."
         for method, value in public.items():
-            yield f"### `{name}.{method}`"
-            yield from self.function(method, value)
+            if method not in alike:
+                yield f"### `{name}.{method}`"
+                yield from self.function(method, value)
 
     def function(self, name: str, function: Any) -> Iterator[str]:
         node = definition(function)
