@@ -18,7 +18,7 @@ from typing import Final
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import UnknownServerError
 
-from ..messages import AnyMessage, Message, Refused, decode, encode
+from ..messages import AnyMessage, Message, Refused, decode, encode, find_unknown_type
 from .stream import FrameError
 
 PREFIX: Final = struct.Struct(">IIQ")
@@ -85,3 +85,10 @@ def decode_frame(data: memoryview) -> tuple[int, AnyMessage, memoryview]:
     """Number, message and payload of a whole frame; raises ``msgspec.DecodeError``."""
     header, _, number = _read_prefix(data)
     return number, decode(data[16 : 8 + header]), data[8 + header :]
+
+
+def decode_unknown_frame(data: memoryview) -> tuple[int, str] | None:
+    """Number and type of a frame that ``decode_frame`` rejects, if it is sound but for its unknown type."""
+    header, _, number = _read_prefix(data)
+    name = find_unknown_type(data[16 : 8 + header])
+    return None if name is None else (number, name)

@@ -8,10 +8,9 @@ peers on other hosts have proved themselves before (``cluster_port``).
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from collections.abc import Callable, MutableSet, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +34,7 @@ from .frames import (
     parse_frame_size,
     refusal_if_too_large,
 )
-from .multiplexer import Multiplexer
+from .multiplexer import Multiplexer, warn_message_dropped_once
 from .scopes import running, scope_of
 from .stream import Frame
 from .taps import taps
@@ -65,8 +64,6 @@ __all__ = [
     "socket_path",
     "decode_frame",
 ]
-
-log: logging.Logger = logging.getLogger(__name__)
 
 OnMessage = Callable[["Lane", int, AnyMessage, Frame], object]
 """(lane, request number or 0, message, frame): ``frame.view`` is the payload; ``frame.retain_view()`` to keep it."""
@@ -105,12 +102,7 @@ def refuse_unknown_message(lane: Lane, request: int, message: AnyMessage, frame:
     if request:
         lane.reply(request, Refused(code=InvalidRequestError.code, reason=reason))
     else:
-        _warn_message_dropped_once(reason)
-
-
-@lru_cache(maxsize=256)
-def _warn_message_dropped_once(reason: str) -> None:
-    log.warning("message dropped: %s", reason)
+        warn_message_dropped_once(reason)
 
 
 def run_as_actor(loop: asyncio.AbstractEventLoop, callback: Callable[..., object], *arguments: object) -> None:

@@ -4,20 +4,25 @@ The first frame of each side on a lane is ``Hello``, or ``Refused`` if the liste
 ``LaneEnded``, which leaves after all other frames of the lane. Lane 0 begins with the connection. The side that has
 dialled the connection opens lanes with odd numbers, the other side even ones, each number once. A side that cannot
 share says so in its ``Hello``; then lane 0 is the only one, and ends with the connection.
+
+A message of an unknown type comes from a newer release, and leaves the connection open: see ``_refuse_unknown_type``.
+Any other frame that cannot be decoded closes it. So does an unknown first frame, or an unknown part of a ``Bundle``.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Any, Final, Protocol
 
 import msgspec
 
 from logeion.wire.buffers import Buffer, FileRange
-from logeion.wire.errors import UnknownServerError
+from logeion.wire.errors import UnknownServerError, UnsupportedVersionError
 
 from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
 from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_valid_bundle
@@ -29,13 +34,17 @@ from .frames import (
     REQUEST_MAX,
     decode_frame,
     decode_request_number,
+    decode_unknown_frame,
     encode_frame,
+    encode_frame_number,
     parse_frame_size,
 )
 from .send_order import QueuedFrame, SendOrder
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import make_frame_stream
 from .turn_ends import make_end_of_turn_scheduler
+
+log: logging.Logger = logging.getLogger(__name__)
 
 HELLO_S = 5.0
 # A lane with more unsent bytes than this is congested.
@@ -50,6 +59,12 @@ _WORDS = (Hello, LaneEnded, Refused, Bundle)
 _OF_LANE: Final = ANSWER | REQUEST_MAX
 # The bundles that pass within one process in one go. A Queue's write takes four: to its store, to the leader, and back.
 RELAY_MAX = 4
+
+
+@lru_cache(maxsize=256)
+def warn_message_dropped_once(reason: str) -> None:
+    """Log why a message that expects no answer was not handled."""
+    log.warning("message dropped: %s", reason)
 
 
 class Carried:
@@ -268,7 +283,10 @@ class Multiplexer:
         try:
             number, message, payload = decode_frame(frame.view)
         except msgspec.DecodeError as error:
-            self.close(f"the peer sent an unknown or damaged message: {error}")
+            if self.shared is not None and (unknown := decode_unknown_frame(frame.view)) is not None:
+                self._refuse_unknown_type(*unknown)
+            else:
+                self.close(f"the peer sent an unknown or damaged message: {error}")
             return
         frame.data = payload
         if self.shared:
@@ -292,6 +310,30 @@ class Multiplexer:
             lane.receive_message(decode_request_number(number), message, frame)
         else:
             self.close(f"{type(message).__name__} has come before the lane was open")
+
+    def _refuse_unknown_type(self, number: int, name: str) -> None:
+        """Deal with a message of a newer release. Only its own request, or the lane that it would open, fails."""
+        at = number >> LANE_SHIFT & LANE_MAX if self.shared else 0
+        request = decode_request_number(number & _OF_LANE if self.shared else number)
+        reason = f"a node of an older release does not know the message {name}: upgrade all nodes"
+        refusal = Refused(code=UnsupportedVersionError.code, reason=reason)
+        if (dialled := self._stop_expecting_hello(at)) is not None:
+            dialled.on_open_failed(LaneClosed(reason))
+            self.close_lane(at, reason)
+        elif not self._was_opened(at):
+            if self._is_peer_lane_number(at):
+                self._theirs = at
+                self.send_control_message(at, refusal)
+            else:
+                self.close(f"a frame has come for the unopened lane {at}")
+        elif (lane := self._lanes.get(at)) is None:
+            return
+        elif request > 0:
+            self.send_frame(at, *encode_frame(encode_frame_number(at, -request), refusal, ()), None)
+        elif request < 0:
+            lane.receive_message(request, refusal, Frame(b"", None, False))
+        else:
+            warn_message_dropped_once(reason)
 
     def _dispatch_bundle_parts(self, parts: list[tuple[int, Any, int]], payload: bytes, alone: bool) -> None:
         """Give each lane its part of a bundle. The parts of closed lanes are dropped."""

@@ -7,8 +7,8 @@ from .partition import Advanced, Append, Appended
 from .queues import Acknowledge, Acquire, Acquired, ProgressStored, StoreProgress
 from .replication import FetchPart
 
-# What a gateway and a leader say to each other for each batch. Older releases do not know these as parts, so they are
-# bundled only within a host.
+# What a gateway and a leader say to each other for each batch. They are bundled only within a host: a part that the
+# other release does not know would close the connection.
 ProducePart = Append | Appended | Advanced
 # The same for each fetch of a share group.
 QueuePart = Acquire | Acquired | Acknowledge | StoreProgress | ProgressStored

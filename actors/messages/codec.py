@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import get_args
 
 import msgspec
 
@@ -66,3 +67,22 @@ AnyMessage = (
 encode: Callable[[Message], bytes] = msgspec.msgpack.Encoder().encode
 # The message that ``encode`` made these bytes of; raises ``msgspec.DecodeError`` on anything else.
 decode: Callable[[bytes | bytearray | memoryview], AnyMessage] = msgspec.msgpack.Decoder(AnyMessage).decode
+
+# The most characters of an unknown type that are told.
+_NAME_MAX = 100
+
+
+class _Tagged(msgspec.Struct):
+    type: str
+
+
+_KNOWN_TYPES = frozenset(kind.__struct_config__.tag for kind in get_args(AnyMessage))
+
+
+def find_unknown_type(data: bytes | bytearray | memoryview) -> str | None:
+    """The type of a message that this release does not know. None for a known type, and for damaged bytes."""
+    try:
+        name = msgspec.msgpack.decode(data, type=_Tagged).type
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
+        return None
+    return None if name in _KNOWN_TYPES else name[:_NAME_MAX]

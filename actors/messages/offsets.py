@@ -108,6 +108,8 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     ``clients`` asks instead for the clients' traffic, and for the leaders that could take records. ``own`` also asks a
     process for its followers and usage. ``warnings`` asks a worker or Node only for its own ``findings``.
     ``producers_of`` asks instead for the recent producers of this topic id.
+
+    One type asks all these questions, because a node of 0.6.0 closes its connection at a type that it does not know.
     """
 
     clients: bool = False
@@ -238,7 +240,7 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     failed_logins: dict[str, int] = {}
     denials: int = 0
     throttled: int = 0
-    # None from a release that does not know ``producers_of``.
+    # Only in the answer to ``producers_of``.
     producers: ProducerList | None = None
     refusals: list[Refusal] = []
     disk_full: bool = False
