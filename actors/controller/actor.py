@@ -11,15 +11,16 @@ from pathlib import Path
 from typing import get_args
 
 from logeion.log.disk.store import is_disk_full
-from logeion.wire.errors import KafkaStorageError, NotControllerError, StorageError
+from logeion.wire.errors import ConfigError, KafkaStorageError, NotControllerError, StorageError
 
 from .. import messages as m
 from ..component import handles
 from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
-from ..lanes.lane import Lane, LaneError, RefusedError, refuse_unknown_message
+from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage, RefusedError, refuse_unknown_message
 from ..lanes.stream import PEER_CLOSED, Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
+from ..metadata.features import WAY_TO_UPGRADE, format_too_old
 from ..metadata.image import MetadataImage
 from ..runtime.shell import Shell
 from ..settings.group_settings import group_setting_ranges
@@ -35,6 +36,7 @@ from .observer import Observer
 from .peers import PeerLanes
 from .probe import Probe
 from .raft.state import RaftSettings
+from .releases import Releases
 from .storage import VoterStorage
 from .subscribers import Subscribers
 from .topics import Defaults
@@ -105,10 +107,10 @@ class ControllerShell(Shell):
         self._callers: dict[int, Lane] = {}
         # All lanes that other Controllers have dialled, with their nodes.
         self._accepted: dict[Lane, int] = {}
-        dial = partial(self.system.dial_host, target="controller")
+        self._releases = Releases(self._on_node_too_old)
         self.peers: PeerLanes = PeerLanes(
             self.loop,
-            dial,
+            self._dial_controller,
             self._node_addresses,
             self._callers.get,
             self._on_dialled_lane_message,
@@ -127,7 +129,7 @@ class ControllerShell(Shell):
         self._rounds = count()
         self.observer: Observer = Observer(
             self.loop,
-            dial,
+            self._dial_controller,
             self._voter_addresses,
             lambda: self.member.image,
             lambda: self.member.applied,
@@ -451,6 +453,21 @@ class ControllerShell(Shell):
 
     # Lanes -----------------------------------------------------------------------------------------------------------
 
+    async def _dial_controller(
+        self, host: str, port: int, *, on_message: OnMessage | None = None, on_closed: OnClosed | None = None
+    ) -> Lane:
+        lane = await self._releases.verify(await self.system.dial_host(host, port, "controller", on_message=on_message))
+        lane.on_closed = on_closed
+        return lane
+
+    def _on_node_too_old(self, node: int) -> None:
+        """That node is kept out. This node ends instead if the voters that are new enough are no majority."""
+        raft, too_old = self.member.raft, self._releases.too_old
+        known = set((raft.log.voters if raft is not None else ()) or self._known or self.voters)
+        if 2 * len(known - too_old) <= len(known):
+            self.log_error_and_exit(ConfigError(f"{format_too_old(known & too_old)}: {WAY_TO_UPGRADE}"))
+        log.error("%s, and is kept out: %s", format_too_old([node]), WAY_TO_UPGRADE)
+
     def accept_lane(self, lane: Lane) -> None:
         super().accept_lane(lane)
         if lane.peer is not None and lane.peer.kind == "controller":
@@ -482,6 +499,9 @@ class ControllerShell(Shell):
 
     @handles(*get_args(Told))
     def on_raft_message(self, lane: Lane, request: int, message: Told) -> None:
+        self._releases.admit(lane, request, partial(self._on_message_of_caller, lane, message))
+
+    def _on_message_of_caller(self, lane: Lane, message: Told) -> None:
         assert lane.peer is not None
         self._callers[lane.peer.node] = lane
         refusal = self._belonging.refuse_empty_candidate(self.member, message)
@@ -505,7 +525,8 @@ class ControllerShell(Shell):
     @handles(*get_args(Question))
     def on_request(self, lane: Lane, request: int, message: Question) -> None:
         assert lane.peer is not None
-        self._queue_request(message, lane, request, relayed=lane.peer.kind == "controller")
+        relayed = lane.peer.kind == "controller"
+        self._releases.admit(lane, request, partial(self._queue_request, message, lane, request, relayed=relayed))
 
     @handles(m.Ping)
     def on_ping(self, lane: Lane, request: int, message: m.Ping) -> m.Pong:
@@ -537,7 +558,7 @@ class ControllerShell(Shell):
     def _on_dialled_lane_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take a message on a lane that this node has dialled: a voter that cannot dial this node sends it there."""
         if isinstance(message, Told):
-            self._receive_raft_message(message)
+            self._releases.admit(lane, request, partial(self._receive_raft_message, message))
         else:
             refuse_unknown_message(lane, request, message)
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from logeion.wire.acls import Permission
 from logeion.wire.errors import PolicyViolationError, ResourceNotFoundError
 
-from ..metadata.features import SECURITY, check_security_supported
+from ..metadata.features import SECURITY
 from ..metadata.image import FeatureLevelSet, MetadataImage, MetadataRecord
 from ..metadata.security import Acl, AclChanged, CredentialChanged, SecurityRecord, encoded_size
 from ..rules.authorizer import AclFilter
@@ -24,7 +24,6 @@ SCANNED_MAX = 500_000
 
 def alter_security(image: MetadataImage, change: Sequence[SecurityRecord]) -> list[MetadataRecord]:
     """The records that really change something, after the feature level that they need. Raises ``KafkaError``."""
-    check_security_supported(image)
     security = image.security
     news = [record for record in change if record != security.current_record(record)]
     for record in change:

@@ -16,11 +16,12 @@ from ..controller import history
 from ..controller.features import check_node_supports_features
 from ..controller.history import History
 from ..controller.history_file import HistoryFile
+from ..controller.releases import CLOSINGS, Releases, describe_refusal
 from ..controller.safety import check_node_file
 from ..lanes.cluster_port import NOT_ACCEPTED, connect_and_authenticate
-from ..lanes.lane import Lane, LaneError, open_lane_on_socket
+from ..lanes.lane import Lane, LaneClosed, LaneError, open_lane_on_socket
 from ..messages import AnyMessage, Committed, Hello, Subscribe
-from ..metadata.features import OFFERED
+from ..metadata.features import OFFERED, WAY_TO_UPGRADE, format_too_old
 from ..metadata.image import MetadataImage
 from ..metadata.safety import settings_to_report
 from ..runtime.system import System
@@ -60,6 +61,8 @@ async def _check_with_voters(config: Config, directory: Path, node_runs: bool) -
 
     asked = [node for node in others if node not in failures]
     answers = await asyncio.gather(*(_fetch_voter_metadata(system, others[node]) for node in asked))
+    own = [await _fetch_voter_metadata(system, config.cluster_address())] if node_runs and not others else []
+    warnings += await _check_releases(system, {node: others[node] for node in asked}, [*answers, *own])
     stored = identity.read_identity(directory, config.node.id)
     seen = HistoryFile(system, directory, config.cluster.generation).load().history
     agreed: list[MetadataImage] = []
@@ -76,6 +79,36 @@ async def _check_with_voters(config: Config, directory: Path, node_runs: bool) -
     places = _duplicate_node_addresses(config, agreed, stored if node_runs else None)
     await asyncio.gather(*(_reject_duplicate_node(system, address) for address in places))
     return warnings + [str(refusal) for refusal in refusals]
+
+
+async def _check_releases(
+    system: System, voters: dict[int, _Address], answers: Iterable[tuple[MetadataImage, int] | str]
+) -> list[str]:
+    """Raises ``StartError`` if a node that is too old serves in the cluster. One that is kept out is a warning."""
+    known = [answer for answer in answers if not isinstance(answer, str)]
+    image, _ = max(known, key=lambda answer: answer[1], default=(MetadataImage(), 0))
+    serving = {
+        node: (broker.cluster_host, broker.cluster_port)
+        for node, broker in image.brokers.items()
+        if node not in image.fenced and node != system.config.node.id and broker.cluster_port
+    }
+    releases = Releases()
+
+    async def judge(address: _Address) -> None:
+        for _ in range(CLOSINGS):
+            try:
+                async with _connect_to_controller(system, address) as lane:
+                    await releases.verify(lane)
+                    return
+            except LaneClosed:
+                continue
+            except OSError, LaneError:
+                return
+
+    await asyncio.gather(*map(judge, {*voters.values(), *serving.values()}))
+    if too_old := releases.too_old & serving.keys() if known else releases.too_old:
+        raise StartError(format_too_old(too_old), WAY_TO_UPGRADE)
+    return [describe_refusal(node) for node in sorted(releases.too_old)]
 
 
 def _find_join_error(

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from .base import Message
 
+# An actor's ``Hello.protocol``. The releases up to 0.6.0 say 1.
+PROTOCOL = 2
+
 
 class Hello(Message, frozen=True, kw_only=True):
     """Dialler to listener, and back: the first frame of a lane, with the sender's identity and protocol version.

@@ -6,10 +6,9 @@ Kafka's tools use other numbers. These begin far above Logeion's, so a number al
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from logeion.wire.copies import MIRROR_VERSION as MIRROR_VERSION
-from logeion.wire.errors import UnsupportedVersionError
 
 from .image import METADATA_VERSION, MetadataImage
 from .safety import SAFETY_VERSION
@@ -39,6 +38,13 @@ SHARE_VERSION, QUEUES, DEAD_LETTERS = "share.version", 1, 2
 # Level 1: topics may be tiered, which is data format 6.
 TIERING_VERSION = "tiering.version"
 
+# A rolling upgrade begins at this release. Older nodes are refused.
+PREVIOUS_RELEASE = "0.6.0"
+WAY_TO_UPGRADE = (
+    f"upgrade all nodes to {PREVIOUS_RELEASE} first, with the command of {PREVIOUS_RELEASE}; "
+    "or stop all nodes, and then start them with the new release"
+)
+
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
@@ -53,11 +59,10 @@ SUPPORTED: dict[str, list[int]] = {
     TIERING_VERSION: [0, 1],
 }
 
-# A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.
-LOG_REPORTS = "log.reports"
-# Likewise: a node knows a mirror's ``exclude`` and ``follow_start``, and keeps the ``CopyProgress`` of its partitions.
-MIRROR_OPTIONS = "mirror.options"
-# Likewise: a node's queues begin at the oldest job, delay their retries and keep dead letters by default.
+# A node of 0.6.0 reports the ends of its logs, and takes a mirror's newer options, only while all nodes offer these.
+LOG_REPORTS, MIRROR_OPTIONS = "log.reports", "mirror.options"
+# A node's queues begin at the oldest job, delay their retries and keep dead letters by default. This is never
+# finalised: it is used while all nodes offer it.
 QUEUE_DEFAULTS = "queue.defaults"
 OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1], MIRROR_OPTIONS: [0, 1], QUEUE_DEFAULTS: [0, 1]}
 
@@ -91,21 +96,18 @@ def format_level(feature: str, level: int) -> str:
     return f"{level} (Kafka's {KAFKAS[level]})" if feature == METADATA_VERSION and level in KAFKAS else str(level)
 
 
+def format_too_old(nodes: Collection[int]) -> str:
+    """Why a rolling upgrade cannot include these nodes."""
+    subject = f"node {min(nodes)} runs" if len(nodes) == 1 else f"nodes {', '.join(map(str, sorted(nodes)))} run"
+    return f"{subject} a release before {PREVIOUS_RELEASE}, which is too old for a rolling upgrade"
+
+
 def supports_feature_level(features: Mapping[str, Sequence[int]], name: str, level: int) -> bool:
     """Whether a node with these ``features`` supports this level of the feature ``name``; level 0 means without it."""
     if not level:
         return True
     lowest, highest = features.get(name, (0, 0))
     return lowest <= level <= highest
-
-
-def check_security_supported(image: MetadataImage) -> None:
-    """Raises ``UnsupportedVersionError`` while a registered node could not read users, ACLs or quotas."""
-    for node, broker in sorted(image.brokers.items()):
-        if not supports_feature_level(broker.features, SECURITY, 1):
-            raise UnsupportedVersionError(
-                f"node {node} runs a release without users, ACLs and quotas: upgrade it first"
-            )
 
 
 def writes_offsets_in_kafka_format(image: MetadataImage) -> bool:

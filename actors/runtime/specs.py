@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ..kinds import EACH_NODE, KINDS, ROOT, WHILE_NEEDED
-from ..messages import Hello, Slice
+from ..messages import PROTOCOL, Hello, Slice
 from .output.log_format import escape_unprintable
 
 
@@ -49,7 +49,14 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
     def build_hello(self) -> Hello:
         """How this actor introduces itself, as a part of the present process."""
-        return Hello(actor=self.actor, kind=self.kind, node=self.node, pid=os.getpid(), incarnation=self.incarnation)
+        return Hello(
+            actor=self.actor,
+            kind=self.kind,
+            node=self.node,
+            pid=os.getpid(),
+            incarnation=self.incarnation,
+            protocol=PROTOCOL,
+        )
 
     @property
     def process_title(self) -> str:

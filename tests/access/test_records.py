@@ -68,14 +68,9 @@ def test_no_part_of_a_commit_has_an_allow_without_its_deny() -> None:
     assert [record.removed for record in world.log[-4:]] == [False, False, True, True]
 
 
-def test_nothing_is_written_beside_an_older_node_and_no_older_node_joins_afterwards() -> None:
+def test_the_first_record_finalises_the_level_for_good() -> None:
     world = World(1)
-    world.register(2, features=OLDER)
-    assert (
-        codes(world, *RECORDS) == [Code.UNSUPPORTED_VERSION, Code.UNSUPPORTED_VERSION, Code.UNSUPPORTED_VERSION]
-        and SECURITY not in world.image.features
-    )
-    world.register(2)
+    assert SECURITY not in world.image.features
     assert codes(world, *RECORDS) == [0, 0, 0]
     assert isinstance(world.register(3, features=OLDER), m.Refused)
     safe_downgrade = m.UpdateFeatures(changes=[m.FeatureChange(name=SECURITY, level=0, upgrade=2)])

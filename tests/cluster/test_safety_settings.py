@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
 
@@ -75,17 +76,22 @@ def test_a_new_cluster_is_safe_by_default_and_a_back_up_leaves_that_to_the_targe
         assert (used(single, MIN_ISR), used(single, FLUSH)) == (["1"], ["os"])
 
 
+def restart_all(cluster: Served, sources: dict[int, Path]) -> None:
+    """A full stop, after which the nodes start from these checkouts."""
+    cluster.stop(*cluster.nodes)
+    cluster.sources = sources
+    cluster.start(*cluster.nodes)
+    cluster.wait_healthy()
+
+
 @pytest.mark.release
 def test_an_upgraded_cluster_adopts_the_safest_file_and_can_go_back(tmp_path):
     with served(tmp_path, "abc", PLAIN, voters=3, commit=BEFORE_THE_LEVEL) as cluster:
-        earlier = cluster.sources[1]
+        earlier = cluster.sources
         cluster.ask("topic", "create", "t")
         restart(cluster, 2, f'configs = "{MIN_ISR}=2"\n')
-        for node in cluster.nodes:
-            assert differences(cluster)[0].startswith(f"problem: the files differ in {MIN_ISR}")
-            assert cluster.attempt("cluster", "features", "--set", "safety.version=1").returncode
-            del cluster.sources[node]
-            restart(cluster, node)
+        restart_all(cluster, {})
+        assert differences(cluster)[0].startswith(f"problem: the files differ in {MIN_ISR}")
         assert used(cluster, MIN_ISR) == ["1", "2", "1"]
         cluster.ask("cluster", "features", "--set", "safety.version=1")
         until(lambda: used(cluster, MIN_ISR) == ["2"] * 3, 30, "all nodes use the safest value")
@@ -96,7 +102,5 @@ def test_an_upgraded_cluster_adopts_the_safest_file_and_can_go_back(tmp_path):
         assert f"cluster config --set {MIN_ISR}=2" in cluster.attempt(*lower).stderr
         cluster.ask("cluster", "config", "--set", f"{MIN_ISR}=2")
         cluster.ask(*lower)
-        for node in cluster.nodes:
-            cluster.sources[node] = earlier
-            restart(cluster, node)
+        restart_all(cluster, earlier)
         assert used(cluster, MIN_ISR) == ["2"] * 3

@@ -21,6 +21,8 @@ from tests.hosts.host import ENVIRONMENT, Rack
 from tests.life.parts import PARTS, WAIT_S
 
 EARLIER = "c6cf3d73"
+# A host starts its service again whenever it ends. This makes it wait while the file $0 exists.
+HELD = 'while [ -e "$0" ]; do sleep 0.1; done; exec "$@"'
 
 
 class Life:
@@ -39,7 +41,18 @@ class Life:
             # A busy machine must not get a node fenced: the parts count on answers without a retry.
             timeouts = [f"{name}={value}" for name, value in PATIENT.items()]
             path = f"PYTHONPATH={release}:{ENVIRONMENT['PYTHONPATH']}"
-            host.service = ["env", path, *timeouts, *PROGRAM, "serve", *self.config(node)]
+            host.service = [
+                "sh",
+                "-c",
+                HELD,
+                str(folder / "hold"),
+                "env",
+                path,
+                *timeouts,
+                *PROGRAM,
+                "serve",
+                *self.config(node),
+            ]
             host.boot()
 
     def config(self, node: int) -> tuple[str, str]:
@@ -69,16 +82,18 @@ class Life:
     # The steps
 
     def upgrade(self) -> None:
-        """The nodes get a store with the new release. It lies on no host's disk."""
+        """All nodes stop, and get a store with the new release. It lies on no host's disk."""
         (self.folder / "store").mkdir()
+        (self.folder / "hold").touch()
+        old = {host.pids()[0] for host in self.hosts.values()}
+        signals.send_signal(list(old), signal.SIGTERM)
+        until(lambda: not any(old.intersection(host.pids()) for host in self.hosts.values()), WAIT_S, "the nodes stop")
         for node, host in self.hosts.items():
             self.edit(node, "[cluster]\n", f'[tiering]\nurl = "file://{self.folder}/store"\n\n[cluster]\n')
             (host.folder / "release").unlink()
             (host.folder / "release").symlink_to(ROOT)
-            old = host.pids()[0]
-            signals.send_signal([old], signal.SIGTERM)
-            until(lambda host=host, old=old: old not in host.pids(), WAIT_S, "the node stops")
-            self.wait_healthy()
+        (self.folder / "hold").unlink()
+        self.wait_healthy()
         self.ask("cluster", "features", *(f"--set={name}={highest}" for name, (_, highest) in SUPPORTED.items()))
 
     def power_cut(self) -> None:

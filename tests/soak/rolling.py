@@ -1,6 +1,6 @@
 """One ``logeion cluster upgrade`` and many ``logeion cluster restart`` under load. No error may reach a client.
 
-    python -m tests.soak.rolling [--restarts 10] [--commit 243cca4] [--keep FOLDER]
+    python -m tests.soak.rolling [--restarts 10] [--commit fb8e8aed] [--keep FOLDER]
 
 The clients and the checker are those of ``chaos``.
 """
@@ -24,7 +24,7 @@ from tests.harness.histories import Run, create_replicated
 from tests.harness.served import Served, served
 from tests.harness.soak import run_folder, soak
 from tests.harness.tools import ROOT
-from tests.soak.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC
+from tests.soak.upgrade import PARTITIONS, PREVIOUS_RELEASE, TOPIC
 
 PER_SECOND = 600.0
 
@@ -93,7 +93,7 @@ def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--commit", default=FIRST_RELEASE)
+    parser.add_argument("--commit", default=PREVIOUS_RELEASE)
     parser.add_argument("--restarts", type=int, default=10)
     parser.add_argument("--keep", type=Path, help="a new folder for data, logs and histories, which then stay")
     wanted = parser.parse_args()

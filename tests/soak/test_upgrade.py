@@ -1,4 +1,4 @@
-"""A cluster of each release is upgraded node by node under load."""
+"""Under load, a cluster of the previous release is upgraded node by node, and an older one by a full stop."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.tools import require_commit
-from tests.soak.installed import build_wheel, installed, manual_steps
-from tests.soak.upgrade import PREVIOUS_RELEASE, check_late_code, roll_back, upgrade
+from tests.soak.installed import build_wheel
+from tests.soak.upgrade import FIRST_RELEASE, PREVIOUS_RELEASE, roll_back, upgrade, upgrade_by_full_stop
 
 pytestmark = pytest.mark.release
 
@@ -20,13 +20,18 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "commit", ["243cca4", "a7d2373", "c6cf3d73", "c1e7f95c", "302745f6", "a1b0f48c", "52b955ff", "bfd45211"]
-)
-def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str, wheel: Path) -> None:
-    require_commit(commit)
+def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, wheel: Path) -> None:
+    require_commit(PREVIOUS_RELEASE)
     # The command's rate takes both cores, and other tests run beside this one.
-    assert upgrade(tmp_path, commit, wheel, per_second=100.0)
+    assert upgrade(tmp_path, PREVIOUS_RELEASE, wheel, per_second=100.0)
+
+
+@pytest.mark.timeout(900)
+def test_the_first_release_is_refused_beside_new_nodes_and_loses_nothing_in_a_full_stop(
+    tmp_path: Path, wheel: Path
+) -> None:
+    require_commit(FIRST_RELEASE)
+    assert upgrade_by_full_stop(tmp_path, FIRST_RELEASE, wheel)
 
 
 @pytest.mark.timeout(900)
@@ -41,15 +46,3 @@ def test_an_upgrade_and_a_roll_back_delete_nothing_that_the_previous_release_kee
 @pytest.mark.timeout(900)
 def test_a_wheel_that_is_installed_over_running_nodes_harms_nothing(tmp_path: Path, wheel: Path) -> None:
     assert upgrade(tmp_path, "", wheel, per_second=100.0)
-
-
-@pytest.mark.timeout(900)
-def test_an_old_node_whose_files_were_replaced_is_restarted_by_the_manual(tmp_path: Path, wheel: Path) -> None:
-    require_commit("52b955ff")
-    (command,) = manual_steps("If you have installed over old nodes")
-    with installed(tmp_path, build_wheel(tmp_path / "earlier", "52b955ff"), "", 1, registry=False) as cluster:
-        cluster.put_wheel(1, wheel)
-        cluster.run_shell(1, "venv/bin/pip install logeion-*.whl")
-        cluster.run_shell(1, f"{command} --yes -b {cluster.bootstrap}")
-        cluster.commands[1].must_get_ready()
-        check_late_code(cluster, 1, wheel)

@@ -1,6 +1,6 @@
 """Upgrades a cluster of an earlier commit node by node under load, and judges what its clients saw.
 
-    python -m tests.soak.upgrade [--commit 243cca4] [--keep FOLDER]
+    python -m tests.soak.upgrade [--commit fb8e8aed] [--keep FOLDER]
 
 Three voters start from a wheel of that commit of this repository. One after another gets a wheel of this checkout, by
 the steps "stop, install, start" of docs/operate/upgrading.md. While both releases run, a node of each is killed, and
@@ -8,6 +8,7 @@ the preferred leaders are elected: so each release leads and follows the other. 
 The clients and the checker are those of ``chaos``.
 
 ``roll_back`` takes a cluster of the previous release up and back again, with old records and a queue in it.
+``upgrade_by_full_stop`` is for an older release, whose nodes must first be refused beside new ones.
 
 With ``--commit ''`` the nodes start from this checkout, and a later release is installed beside them while they run.
 """
@@ -33,6 +34,7 @@ from tests.harness.histories import Run, create_replicated, create_topic
 from tests.harness.polling import until
 from tests.harness.served import Served
 from tests.harness.soak import run_folder, soak
+from tests.harness.too_old import check_command_refuses, check_new_node_ends, check_old_node_is_kept_out
 from tests.harness.validated import check_validation, create_validated_topic
 from tests.soak.installed import Installed, build_next_wheel, build_wheel, installed, manual_steps
 from tests.soak.kept_records import DAY_MS, KeptRecords
@@ -42,7 +44,6 @@ FIRST_RELEASE, PREVIOUS_RELEASE = "243cca4", "fb8e8aed"
 # (docs/design/reads.md). From OffsetFetch 2 on they put NOT_COORDINATOR only where aiokafka does not look, so aiokafka
 # starts again at 0.
 FIRST_RELEASE_LOAD = {"ends": 0.0, "offset_fetch_version": 1}
-WITHOUT_REGISTRY = (FIRST_RELEASE, "a7d2373")
 TOPIC, PARTITIONS = "load", 6
 VALIDATED = "validated"
 # How many records must be acknowledged after each step.
@@ -51,12 +52,12 @@ PROGRESS = 300
 SETTINGS = "[replica]\nfetch_wait_ms = 200\n"
 
 
-def await_progress(cluster: Served, run: Run, node: int, began: float, fault: str) -> None:
+def await_progress(cluster: Served, run: Run, node: int, began: float, fault: str, *, majority: bool = True) -> None:
     """Waits until the node leads again, and the clients go on."""
     cluster.wait_healthy()
     cluster.ask("cluster", "elect")
     until(lambda: any(cluster.view(node).partitions[key].leader == node for key in run.keys), 30, f"node {node} leads")
-    run.fault(began, fault, keys=None, majority=True, note=f"node {node}")
+    run.fault(began, fault, keys=None, majority=majority, note=f"node {node}")
     wanted = run.acked() + PROGRESS
     until(lambda: run.acked() >= wanted, 30.0, "the clients go on")
     print(f"{fault} of node {node}", flush=True)
@@ -131,16 +132,13 @@ def upgrade(folder: Path, commit: str, own: Path, per_second: float = 300.0) -> 
         old, new, steps = build_wheel(folder / "earlier", commit), own, stop_install_start
     else:
         old, new, steps = own, build_next_wheel(folder / "next"), install_beside
-    with installed(folder, old, SETTINGS, registry=commit not in WITHOUT_REGISTRY) as cluster:
+    with installed(folder, old, SETTINGS, registry=True) as cluster:
         create_topic(cluster.bootstrap, "idle", 3, 3)
-        if cluster.registry_ports:
-            create_validated_topic(cluster.bootstrap, f"http://127.0.0.1:{cluster.registry_ports[1]}", VALIDATED, 3)
+        create_validated_topic(cluster.bootstrap, f"http://127.0.0.1:{cluster.registry_ports[1]}", VALIDATED, 3)
         create_replicated(cluster, TOPIC, PARTITIONS)
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         faults = [partial(steps, cluster, run, new), partial(finalise, cluster)]
-        return judge(
-            run, folder, faults, per_second=per_second, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {})
-        )
+        return judge(run, folder, faults, per_second=per_second)
 
 
 def roll_back(folder: Path, own: Path, retention_days: int | None) -> bool:
@@ -156,6 +154,42 @@ def roll_back(folder: Path, own: Path, retention_days: int | None) -> bool:
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         faults = [partial(stop_install_start, cluster, run, wheel, kept.check) for wheel in (own, old)]
         return judge(run, folder, [*faults, partial(kept.check, last=True)], per_second=100.0)
+
+
+def upgrade_by_full_stop(folder: Path, commit: str, own: Path) -> bool:
+    """Whether the history is valid. The load runs throughout, and waits while all nodes are stopped."""
+    old = build_wheel(folder / "earlier", commit)
+
+    def install(wheel: Path, *nodes: int) -> None:
+        for node in nodes:
+            cluster.put_wheel(node, wheel)
+            cluster.run_shell(node, "venv/bin/pip install --no-deps logeion-*.whl")
+
+    def try_to_roll() -> None:
+        check_command_refuses(cluster)
+        began = time.monotonic()
+        cluster.stop(3)
+        install(own, 3)
+        check_new_node_ends(cluster, 3)
+        install(old, 3)
+        cluster.start(3)
+        await_progress(cluster, run, 3, began, "node_restart")
+
+    def stop_all_and_forget_one() -> None:
+        began = time.monotonic()
+        cluster.stop(*cluster.nodes)
+        install(own, 1, 2)
+        cluster.start(1, 2)
+        check_old_node_is_kept_out(cluster, 3)
+        install(own, 3)
+        cluster.start(3)
+        await_progress(cluster, run, 3, began, "node_restart", majority=False)
+
+    with installed(folder, old, SETTINGS, registry=False) as cluster:
+        create_replicated(cluster, TOPIC, PARTITIONS)
+        run = Run(cluster, folder, TOPIC, PARTITIONS)
+        faults = [try_to_roll, stop_all_and_forget_one, partial(finalise, cluster)]
+        return judge(run, folder, faults, per_second=100.0, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {}))
 
 
 def judge(run: Run, folder: Path, faults: list[Callable[[], None]], **load: float) -> bool:
@@ -174,7 +208,7 @@ def judge(run: Run, folder: Path, faults: list[Callable[[], None]], **load: floa
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--commit", default=FIRST_RELEASE)
+    parser.add_argument("--commit", default=PREVIOUS_RELEASE)
     parser.add_argument("--keep", type=Path, help="a new folder for data, logs and histories, which then stay")
     wanted = parser.parse_args()
     with run_folder(wanted.keep) as folder:

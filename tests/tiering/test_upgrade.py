@@ -1,4 +1,4 @@
-"""A cluster of the last release gets tiered storage node by node."""
+"""A cluster from before tiered storage gets it after a full stop."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BEFORE_TIERING = "c6cf3d73"
 SETTINGS = ("remote.storage.enable=true", "logeion.remote.copy.max.lag.ms=1", "local.retention.ms=1")
 
 
-def test_an_old_topic_is_tiered_after_a_rolling_upgrade_and_keeps_its_start_when_a_node_loses_its_store(tmp_path):
+def test_an_old_topic_is_tiered_after_an_upgrade_and_keeps_its_start_when_a_node_loses_its_store(tmp_path):
     require_commit(BEFORE_TIERING)
     (tmp_path / "store").mkdir()
     section = f'[tiering]\nurl = "{(tmp_path / "store").as_uri()}"\n'
@@ -25,7 +25,6 @@ def test_an_old_topic_is_tiered_after_a_rolling_upgrade_and_keeps_its_start_when
 
     def restart(node: int, old: str, new: str) -> None:
         cluster.stop(node)
-        cluster.sources.pop(node, None)
         cluster.edit(node, old, new)
         cluster.start(node)
 
@@ -40,11 +39,13 @@ def test_an_old_topic_is_tiered_after_a_rolling_upgrade_and_keeps_its_start_when
             client.admin.create_topic("t", partitions=2, replication_factor=1)
             for partition in (0, 1):
                 producer.send("t", b"old", partition=partition).result(30)
-        # Node 2 registers its store with a Controller of the last release.
-        for node in (2, 1):
-            restart(node, "[http]", f"{section}[http]")
-            cluster.wait_healthy()
-            assert cluster.attempt(*switch).returncode
+        cluster.stop(2, 1)
+        cluster.sources.clear()
+        for node in cluster.nodes:
+            cluster.edit(node, "[http]", f"{section}[http]")
+        cluster.start(1, 2)
+        cluster.wait_healthy()
+        assert cluster.attempt(*switch).returncode
         cluster.ask("cluster", "features", "--set", "tiering.version=1")
         assert "tiering.store" not in cluster.ask("cluster", "features")
         cluster.ask(*switch)

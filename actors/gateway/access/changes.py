@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolationError
 
 from ... import messages as m
-from ...metadata.features import check_security_supported
 from ...metadata.security import SecurityRecord
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import iter_yielding
@@ -50,8 +49,6 @@ async def commit_security_change[Reply: (m.SecurityAltered, m.AclsDeleted)](
     cluster: ClusterView, message: m.Message, expected: type[Reply]
 ) -> Reply:
     """The Controller's answer, once this gateway obeys the change. Raises KafkaError."""
-    # The Controller of an older release could not even read the message.
-    check_security_supported(cluster.image)
     return await commit_and_wait_applied(cluster, message, expected, Deadline(TIMEOUT_S))
 
 

@@ -172,7 +172,7 @@ def upgrade(nodes: list[int], command: str | None, finalise: bool | None, pause_
     """Upgrade nodes one at a time, then offer to finalise the features.
 
     The default is all nodes. Without --run, each node of `logeion serve` restarts into the release that is installed on
-    its host. Never install over a running node of 0.4.0 or older: let --run stop it, install, and start it.
+    its host. All nodes must run 0.6.0 or a later release. Stop all nodes to upgrade an older one.
     """
     from logeion.builds import kept
 

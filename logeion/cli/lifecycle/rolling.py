@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
 import click
 from msgspec.structs import replace
 
-from logeion.actors.metadata.features import ON_DEMAND
-from logeion.cli.kit.common import format_count
+from logeion.actors.metadata.features import ON_DEMAND, WAY_TO_UPGRADE, format_too_old
+from logeion.cli.kit.common import CliError, format_count
 from logeion.cli.kit.hints import format_cli_command
 from logeion.cli.kit.terminal import print_err, stdin_is_terminal
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -23,6 +24,9 @@ from .job import Job, print_resume_hint_on_error
 from .survey import BROKER_EPOCH, Survey, fetch_cluster_snapshot, fetch_node_setting, format_nodes
 from .switch import Switch
 from .waiting import poll_until_done
+
+# A node does not tell its release on the Kafka port, but its list of settings shows it.
+OF_ALL_RELEASES, SINCE_PREVIOUS_RELEASE = "logeion.admin.listener", "logeion.gateway.librdkafka_failover"
 
 
 def restart_nodes(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float) -> None:
@@ -57,6 +61,8 @@ def _run_rolling_restart(job: Job, nodes: Sequence[int], switch: Switch, pause_s
     seen.check_nodes_known(order)
     for node in set(order) - seen.nodes.keys():
         seen.check_node_running(node)
+    if too_old := job.run_with_cluster(partial(_find_too_old_nodes, seen.running_nodes)):
+        raise CliError(format_too_old(too_old), WAY_TO_UPGRADE)
     least = job.run_with_cluster(
         lambda cluster: Operations(cluster).fetch_min_insync_replicas(where.topic for where in seen.partitions)
     )
@@ -84,6 +90,16 @@ def _run_rolling_restart(job: Job, nodes: Sequence[int], switch: Switch, pause_s
     else:
         print_err(f"would {verb.lower()} {format_nodes(order)}")
     return order
+
+
+async def _find_too_old_nodes(nodes: Iterable[int], cluster: Cluster) -> list[int]:
+    """Those of these nodes whose release is older than the previous one. A broker of Apache Kafka is not."""
+
+    async def is_too_old(node: int) -> bool:
+        found = await Admin(cluster).broker_configs(node, [OF_ALL_RELEASES, SINCE_PREVIOUS_RELEASE])
+        return {setting.name for setting in found} == {OF_ALL_RELEASES}
+
+    return [node for node in sorted(nodes) if await is_too_old(node)]
 
 
 def availability_warnings(seen: Survey, nodes: Sequence[int], min_in_sync: Mapping[str, int]) -> list[str]:
@@ -130,7 +146,7 @@ async def _restart_node_and_wait(cluster: Cluster, node: NodeState, switch: Swit
             return f"node {node.node} is not back"
         await cluster.connection(node.node)
         now = await fetch_node_setting(cluster, node.node, BROKER_EPOCH)
-        # An older release tells no epoch. There, only the end of the connection shows the restart.
+        # Apache Kafka tells no epoch. There, only the end of the connection shows the restart.
         if not connection.closed or (epoch and now == epoch):
             return f"node {node.node} has not restarted; its log may say why"
         # Another node could still show the ISRs from before the restart.

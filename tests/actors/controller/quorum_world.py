@@ -46,7 +46,7 @@ async def as_actor(actor: str, node: int, what: Callable[[], Awaitable[Any]]) ->
     """Run this under the name of an actor: its lanes, now and later, say so."""
     context = contextvars.copy_context()
     kind = actor.partition("/")[0]
-    context.run(_hello.set, m.Hello(actor=actor, kind=kind, node=node, pid=os.getpid()))
+    context.run(_hello.set, m.Hello(actor=actor, kind=kind, node=node, pid=os.getpid(), protocol=m.PROTOCOL))
 
     async def run() -> Any:
         return await what()
