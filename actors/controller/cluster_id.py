@@ -90,7 +90,7 @@ class ClusterIdCheck:
     def is_from_other_cluster(self, member: Member, message: Message) -> bool:
         """Whether the sender's log lacks our committed id. Such a voter can never rightly lead our cluster."""
         known = self.known_cluster_id(member)
-        if not known or not isinstance(message, _STAMPED) or message.cluster in (None, known):
+        if not known or not isinstance(message, _STAMPED) or message.cluster == known:
             return False
         if message.cluster and not self._logged:
             self._logged = True

@@ -51,5 +51,5 @@ def next_part_records(image: MetadataImage, offset: int, new_id: str) -> list[Co
 
 @lru_cache(maxsize=8)
 def decode_history(stamp: bytes) -> History:
-    """The history that a message names. An older release names none, which contradicts nothing."""
+    """The history that a message names. A new node names none, which contradicts nothing."""
     return msgspec.msgpack.decode(stamp, type=History) if stamp else History()

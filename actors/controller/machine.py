@@ -17,13 +17,11 @@ from logeion.wire import errors
 from .. import messages as m
 from ..metadata.features import (
     JOURNAL,
-    LOG_REPORTS,
     MIRROR_VERSION,
     SHARE_VERSION,
     SUPPORTED,
     TIERING_VERSION,
     TRANSACTION_VERSION,
-    all_nodes_support_level,
 )
 from ..metadata.image import (
     METADATA_VERSION,
@@ -348,7 +346,7 @@ class ControllerMachine:
         last node. Raises ``BrokerNotAvailableError`` while two other nodes may or may not run.
         """
         watched, returning = set(self._unfenced_nodes()), self._sessions.returning
-        if node not in watched or not all_nodes_support_level(self.image, LOG_REPORTS, 1):
+        if node not in watched:
             return []
         returning.add(node)
         unheard = watched - returning - self.followed.keys()

@@ -104,7 +104,6 @@ class Observer(Component):
             self.start_timer(PING_S, self._ping_or_leave_voter, lane)
 
     def _on_pong(self, lane: Lane, reply: AnyMessage | LaneError) -> None:
-        """A refusal is a sign of life, too: the Controllers of earlier releases refuse pings."""
         if isinstance(reply, LaneTimeout):
             lane.close(f"the voter has not answered for {self._silent_s:.1f} s")
         else:

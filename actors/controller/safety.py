@@ -1,7 +1,7 @@
 """The records that keep the cluster's safety settings (see ``metadata.safety``), and what they do to partitions. Pure.
 
 A node reports its file with each heartbeat, not only when it registers. In a rolling upgrade, nodes register with a
-Controller of the older release, which would drop the report.
+Controller of 0.6.0, which drops the report.
 """
 
 from __future__ import annotations

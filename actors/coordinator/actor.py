@@ -49,7 +49,6 @@ from ..messages import (
 )
 from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
-from ..metadata.features import GROUP_VERSION, MIGRATING, all_nodes_support_level
 from ..rules.offsets_topic import coordinator_socket_name, group_index_socket_name
 from ..runtime.cluster.topics import Topics
 from ..runtime.loop.pacer import Line
@@ -178,7 +177,6 @@ class CoordinatorShell(StateLogShell):
         """Give the machine the newest settings, and return the newest topics."""
         image = self.topics.image
         machine.apply_group_configs(image.config_overrides("group", machine.group))
-        machine.migrates = all_nodes_support_level(image, GROUP_VERSION, MIGRATING)
         machine.partitions = image.partition_count
         return self.topics.topic_ids_and_partition_counts
 

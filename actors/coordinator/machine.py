@@ -83,8 +83,6 @@ class GroupMachine:
         """Name to (id, partitions) of every topic, from the metadata image; ``on_topics_changed`` replaces it."""
         self.partitions: int = 0
         """How many partitions the cluster has."""
-        self.migrates: bool = False
-        """Whether a group with members may change its protocol: all nodes that may coordinate it must support that."""
         self.expiry_delay: ExpiryDelay = ExpiryDelay(settings.offsets_retention_ms)
         self.surplus_since_ms: int | None = None
         """The group's last use, if the group must go because of ``groups.idle_max``."""
@@ -344,8 +342,6 @@ class GroupMachine:
         if isinstance(group, ShareGroup):
             return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
         if isinstance(group, ConsumerGroup) and group.members:
-            if not self.migrates and not any(member.is_classic for member in group.members.values()):
-                return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
             if not classic_members.replaces_last_consumer_member(group, request):
                 return classic_members.handle_join_group(group, request, self.topics, now, fresh_id, step)
             group.remove_member(group.members[group.static[request.instance_id or ""]], now, step)
@@ -407,8 +403,6 @@ class GroupMachine:
         """Let the first member of the consumer protocol join a classic group that has members, and change its
         protocol."""
         try:
-            if not self.migrates:
-                raise ValueError("the cluster has a node of an older release")
             group = migration.upgrade_to_consumer_group(classic, self.topics, now, step)
         except ValueError as error:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"

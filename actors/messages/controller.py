@@ -87,8 +87,7 @@ class Heartbeat(Message, frozen=True, kw_only=True):
     """Node to Controller: the node lives, and has applied the metadata log below ``applied`` (KIP-631).
 
     ``stopping`` asks for a controlled shutdown: the Controller moves the node's leaders to other nodes, then answers
-    with ``may_stop``. ``safety`` is what the node's file says of the safety settings; older releases send none.
-    Releases up to 0.4.0 send no ``reach``.
+    with ``may_stop``. ``safety`` is what the node's file says of the safety settings.
     """
 
     node: int

@@ -8,9 +8,9 @@ from logeion.admin_api.shapes import Event, Found, Level, Search
 
 from .base import Message
 
-# The socket at which Node answers other Nodes. A release that does not know these messages has no such socket.
+# The socket at which Node answers other Nodes.
 MONITOR = "monitor"
-# The socket at which a node's first Gateway takes Kafka's requests of consoles. An older release has no such socket.
+# The socket at which a node's first Gateway takes Kafka's requests of consoles.
 CONSOLE = "console"
 # How long a limit must block clients before it is reported.
 BLOCKED_S = 10.0
@@ -26,8 +26,7 @@ class ConsoleClient(msgspec.Struct, frozen=True, kw_only=True):
 class ListEvents(Message, frozen=True, kw_only=True):
     """Node to Node: send the newest events of your own actors, from this level on, with ``match`` in kind or text.
 
-    ``acts`` asks also for the events that name users. An older release would show those to every visitor.
-    ``rebalances`` asks also for those that name members. An older release would not check their topics.
+    ``acts`` asks also for the events that name users. ``rebalances`` asks also for those that name members.
     """
 
     since_ms: int = 0
@@ -71,7 +70,7 @@ class SearchLog(Message, frozen=True, kw_only=True):
 class LogSearched(Message, frozen=True, kw_only=True):
     """Node to Node: the result, and the offset at which this kind of search ends in the partition.
 
-    ``open_from`` is the first offset of the oldest open transaction, or -1. Older releases do not tell it.
+    ``open_from`` is the first offset of the oldest open transaction, or -1. A node of 0.6.0 does not tell it.
     """
 
     found: Found

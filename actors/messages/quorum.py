@@ -5,7 +5,7 @@ An *entry* is one proposal: a record batch that is there whole or not at all. It
 "the entry before" is the pair (end, term). Every message carries its sender's term. A voter answers a message of an
 older term with its own, newer term.
 
-``cluster`` is the cluster id in the sender's log: empty if that log has none yet, None from an older release.
+``cluster`` is the cluster id in the sender's log: empty if that log has none yet, None until the shell sets it.
 ``history`` names what the sender has seen committed (``controller/history.py``).
 """
 
@@ -83,7 +83,7 @@ class AppendEntries(Message, frozen=True, kw_only=True):
     ``sent`` is the leader's clock, which the follower returns unread: the leader's lease counts from the time of
     sending. ``sure`` tells a blank voter that this leader is not outdated: a majority has answered the leader since it
     heard that the voter is blank. So no later term has committed entries that needed the lost disk for their majority.
-    ``confirms_reads``: this leader asks a majority before it answers a read. An older release trusts its lease alone.
+    ``confirms_reads`` is always set. Without it, a follower of 0.6.0 would wait for a killed leader's lease to end.
     """
 
     term: int

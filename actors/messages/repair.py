@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from .base import Message
 
-# The socket at which Node answers other Nodes. A release that does not know these messages has no such socket.
+# The socket at which Node answers other Nodes.
 REPAIR = "repair"
 
 

@@ -10,7 +10,7 @@ import msgspec
 
 from .base import Message
 
-# The name under which Node answers ``FindLeaders``. The cluster port of 0.1.0 refuses it.
+# The name under which Node answers ``FindLeaders``.
 LEADERS = "leaders"
 
 
@@ -124,7 +124,7 @@ class LogFetched(Message, frozen=True, kw_only=True):
     truncates and ignores the rest of this answer. ``code`` 1 (OFFSET_OUT_OF_RANGE): the follower's end is not in
     ``log_start``..``end``. ``code`` 109 (OFFSET_MOVED_TO_TIERED_STORAGE): it is below the leader's ``local_start``.
     ``remote_end`` is how far a tiered log is uploaded, or -1. ``gap_epochs`` (epoch, start offset) and
-    ``expired_producers`` say what compaction has removed from these batches (L18). A node of 0.4.0 ignores both.
+    ``expired_producers`` say what compaction has removed from these batches (L18).
     """
 
     epoch: int

@@ -8,7 +8,7 @@ from logeion.admin_api.steering import Fault, Line, NodeOrder, NodeTree, Order
 
 from .base import Message
 
-# The name under which a Node listens for these messages of other Nodes. Older releases have no such listener.
+# The name under which a Node listens for these messages of other Nodes.
 STEERING = "steering"
 
 

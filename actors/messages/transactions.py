@@ -75,7 +75,7 @@ class EndTransaction(Message, frozen=True, kw_only=True):
 class ListTransactions(Message, frozen=True, kw_only=True):
     """Gateway to TransactionCoordinator: describe the id ``only``, or list a page of the ids that follow ``after``.
 
-    With ``ongoing`` the list has only the ids whose transaction is open. A node of 0.4.0 ignores that.
+    With ``ongoing`` the list has only the ids whose transaction is open.
     """
 
     only: str | None = None

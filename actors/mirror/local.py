@@ -20,7 +20,6 @@ from .. import messages as m
 from ..component import Component
 from ..gateway.core.requests import Deadline, commit_and_wait_applied
 from ..kinds import MIRROR_JOB
-from ..metadata.features import MIRROR_OPTIONS, all_nodes_support_level
 from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
 from ..node.admin.connections import UserCluster
 from ..node.monitor.peers import Peers
@@ -193,7 +192,7 @@ class LocalMirror(Component):
             return
         self._followed, self._resting = image.version, []
         copied, in_all = [], 0
-        definition, stores = image.mirrors[self.name].definition, all_nodes_support_level(image, MIRROR_OPTIONS, 1)
+        definition = image.mirrors[self.name].definition
         for leader, assigned in shares.mirrored_partitions(image, self.name):
             rests = self.stored.state == PAUSED or (assigned.topic_id, assigned.partition) in image.mirror_stops
             in_all += not rests
@@ -201,9 +200,7 @@ class LocalMirror(Component):
                 self._resting.append((assigned.topic, assigned.partition))
             elif leader == node:
                 stored = image.copy_progress.get((assigned.topic_id, assigned.partition), CopyProgress())
-                copied.append(
-                    assigned._replace(follow_start=definition.follow_start, stored=stored if stores else None)
-                )
+                copied.append(assigned._replace(follow_start=definition.follow_start, stored=stored))
         if self._resting:
             self._has_resting.set()
         if self._copier is not None:

@@ -43,8 +43,7 @@ STORES, STORE_MS = 16, 60_000
 class Assigned(NamedTuple):
     """A partition that this node leads. ``delete_retention_ms`` is None unless the source may compact its topic.
 
-    ``compacted`` is false if that is in doubt. ``stored`` is None while the cluster has nodes that would not keep a
-    progress.
+    ``compacted`` is false if that is in doubt. ``stored`` is the progress in the metadata log.
     """
 
     topic: str
@@ -54,7 +53,7 @@ class Assigned(NamedTuple):
     delete_retention_ms: int | None = None
     compacted: bool = True
     follow_start: bool = False
-    stored: CopyProgress | None = None
+    stored: CopyProgress = CopyProgress()
 
 
 class Step(Enum):
@@ -120,7 +119,7 @@ class Copy:
         self._inherited = True  # the log here is as an earlier run has left it
         self._compared = False
         # The source's compaction had not touched what the copy still needs at this time.
-        stored = assigned.stored or CopyProgress()
+        stored = assigned.stored
         self._current_ms = max(created_ms, stored.current_ms)
         self._first, self._skipped = stored.first, stored.skipped
         self._level: int | None = None  # an end of the source that an answer has reached
@@ -131,9 +130,7 @@ class Copy:
     def status(self) -> mirrors.PartitionStatus:
         """The state is "copying" only while the source is known to continue the log here."""
         error = self._error if self._stop or self._failures else ""
-        working = (
-            mirrors.COPYING if self._compared and self._first == self._is_saved_as_first_copy else mirrors.STARTING
-        )
+        working = mirrors.COPYING if self._compared and self._first == self.assigned.stored.first else mirrors.STARTING
         return mirrors.PartitionStatus(
             topic=self.assigned.topic,
             partition=self.assigned.partition,
@@ -149,8 +146,6 @@ class Copy:
         topic_id, partition, stored = self.assigned.topic_id, self.assigned.partition, self.assigned.stored
         if self._stop:
             return MirrorStop(topic_id=topic_id, partition=partition, state=self._stop, reason=self._error)
-        if stored is None:
-            return None
         retention_ms = self.assigned.delete_retention_ms
         is_old = retention_ms is not None and self._current_ms - stored.current_ms > max(
             retention_ms // STORES, STORE_MS
@@ -162,13 +157,9 @@ class Copy:
         return MirrorStop(topic_id=topic_id, partition=partition, progress=progress)
 
     @property
-    def _is_saved_as_first_copy(self) -> bool:
-        return self._first if self.assigned.stored is None else self.assigned.stored.first
-
-    @property
     def waits_for_saved_state(self) -> bool:
         """Whether a first copy waits until it is stored as one. Its successor could not tell that from the log."""
-        return self._first and self.position == 0 and not self._is_saved_as_first_copy
+        return self._first and self.position == 0 and not self.assigned.stored.first
 
     @property
     def _may_skip_deleted_records(self) -> bool:

@@ -490,7 +490,7 @@ class FollowerTracker:
     def release_complete_followers(self, effects: list[Effect], nodes: list[int], now: float) -> bool:
         """Disconnect each of these followers once it has the whole log (H1). Returns whether none is awaited any more.
 
-        A follower whose lane has closed is not awaited: it has failed, or runs a release that knows no handover.
+        A follower whose lane has closed is not awaited: it has failed.
         """
         end, is_done = self._offsets.end, True
         for node in nodes:

@@ -59,7 +59,7 @@ class Finder:
         if there is None:
             there = self._hosts[node, host, port] = _Host(self._system, node, host, port)
         multiplexer, name = await there.connect_to_leader(leader, follower.loop), socket_name(leader)
-        if multiplexer is None or follower.lane_table is None:
+        if follower.lane_table is None:
             return await follower.dial_host(host, port, name, on_message=on_message, on_closed=on_closed)
         return await follower.lane_table.open_lane_on_connection(
             multiplexer, name, loop=follower.loop, on_message=on_message, on_closed=on_closed
@@ -75,7 +75,7 @@ class _Host(Component):
         self._system = system
         self._address = (host, port)
         # The leader that each follower waits for, and until when.
-        self._waiting: dict[asyncio.Future[Multiplexer | None], tuple[WantedLeader, float]] = {}
+        self._waiting: dict[asyncio.Future[Multiplexer], tuple[WantedLeader, float]] = {}
         self._requests = 0
         self._news = asyncio.Event()
         self._node: Lane | None = None
@@ -84,9 +84,9 @@ class _Host(Component):
         self._multiplexers: dict[int, Multiplexer] = {}
         self._connecting: set[int] = set()
 
-    async def connect_to_leader(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer | None:
-        """The connection to the leader's worker; None if the host's Node cannot tell. Raises ``LaneTimeout``."""
-        found: asyncio.Future[Multiplexer | None] = loop.create_future()
+    async def connect_to_leader(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer:
+        """The connection to the leader's worker. Raises ``LaneError``."""
+        found: asyncio.Future[Multiplexer] = loop.create_future()
         self._requests = 0
         self._waiting[found] = (leader, loop.time() + WAIT_S)
         self._news.set()
@@ -102,14 +102,20 @@ class _Host(Component):
             self._news.clear()
             self._requests += 1
             asked = dict(self._waiting)
-            pids = await self._request_leader_pids([leader for leader, _ in asked.values()])
+            pids, refusal = [0] * len(asked), None
+            try:
+                pids = await self._request_leader_pids([leader for leader, _ in asked.values()])
+            except LaneError as error:
+                refusal = error
             now, missing = self.loop.time(), 0
             for index, (found, (leader, until)) in enumerate(asked.items()):
                 if found not in self._waiting or found.done():
                     continue
-                multiplexer = self._get_or_dial_multiplexer(pids[index], leader) if pids and pids[index] else None
-                if pids is None or multiplexer is not None:
+                multiplexer = self._get_or_dial_multiplexer(pids[index], leader) if pids[index] else None
+                if multiplexer is not None:
                     found.set_result(multiplexer)
+                elif refusal is not None:
+                    found.set_exception(LaneError(str(refusal)))
                 elif now >= until:
                     found.set_exception(LaneTimeout(f"{socket_name(leader)} was not reached within {WAIT_S:.0f} s"))
                 else:
@@ -123,22 +129,19 @@ class _Host(Component):
                 ):
                     await self._news.wait()
 
-    async def _request_leader_pids(self, leaders: list[WantedLeader]) -> list[int] | None:
-        """The pid of each leader, 0 for a leader that cannot be reached now. None: the host cannot tell."""
+    async def _request_leader_pids(self, leaders: list[WantedLeader]) -> list[int]:
+        """The pid of each leader, 0 for one that cannot be reached now. Raises ``LaneError`` if the host refuses."""
         unreached = [0] * len(leaders)
         try:
             if self._node is None or self._node.closed:
                 self._node = verify_peer_node(self._id, await self._system.dial_host(*self._address, LEADERS))
         except OSError, LaneTimeout, NotReached:
             return unreached
-        except LaneError:
-            # The port of an earlier release refuses this name.
-            return None
         try:
             answer = await self._node.request(FindLeaders(leaders=leaders), timeout_s=ANSWER_S)
         except LaneError:
             return unreached
-        return answer.pids if isinstance(answer, LeadersFound) and len(answer.pids) == len(leaders) else None
+        return answer.pids if isinstance(answer, LeadersFound) and len(answer.pids) == len(leaders) else unreached
 
     def _get_or_dial_multiplexer(self, pid: int, leader: WantedLeader) -> Multiplexer | None:
         """The connection to this worker. If there is none, one is made by a dial of this leader."""

@@ -3,28 +3,17 @@
 from __future__ import annotations
 
 from logeion.wire.copies import MARK
-from logeion.wire.errors import InvalidRequestError, ResourceNotFoundError, UnsupportedVersionError
-from logeion.wire.mirrors import Alter, Change, Create
+from logeion.wire.errors import ResourceNotFoundError, UnsupportedVersionError
 
-from ..metadata.features import MIRROR_OPTIONS, MIRROR_VERSION, all_nodes_support_level
+from ..metadata.features import MIRROR_VERSION
 from ..metadata.image import MetadataImage, Topic
 from ..metadata.mirrors import MirrorChanged
 
 
 def check_feature_level(image: MetadataImage) -> None:
-    """Raises ``UnsupportedVersionError`` while a node may run that cannot read the records of mirrors."""
+    """Raises ``UnsupportedVersionError`` while the cluster's data has the format from before mirrors."""
     if not image.features.get(MIRROR_VERSION):
         raise UnsupportedVersionError(f"mirrors are off: upgrade all nodes, then finalise {MIRROR_VERSION}=1")
-
-
-def check_nodes_support_options(image: MetadataImage, change: Change) -> None:
-    """Raises ``InvalidRequestError`` while a node may run that would ignore an option of this change."""
-    if isinstance(change, Create):
-        is_new = bool(change.definition.exclude or change.definition.follow_start)
-    else:
-        is_new = isinstance(change, Alter) and change.follow_start is not None
-    if is_new and not all_nodes_support_level(image, MIRROR_OPTIONS, 1):
-        raise InvalidRequestError("a mirror cannot exclude topics or follow the source's start yet: upgrade all nodes")
 
 
 def require_mirror(image: MetadataImage, name: str) -> MirrorChanged:

@@ -21,10 +21,7 @@ from .copies import wait_for_mark_removal
 MIRRORS = 32_001
 # How long a promotion waits until all leaders know of it.
 LEADERS_S = 10.0
-NO_MIRRORS = (
-    "this cluster has no mirrors: they need Logeion after 0.2.0 on all nodes, "
-    "and `logeion cluster features --set mirror.version=1`"
-)
+NO_MIRRORS = "this cluster has no mirrors: they need Logeion, and `logeion cluster features --set mirror.version=1`"
 
 
 class Mirrors(AdminBase):

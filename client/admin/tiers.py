@@ -12,7 +12,7 @@ from ..permissions import add_missing_permission
 
 
 async def describe_tiers(cluster: Cluster, node: int, topic: str | None = None) -> DescribeTiersResponse:
-    """The node's answer; an empty one for Kafka and older releases. It needs DESCRIBE on the cluster."""
+    """The node's answer; an empty one for Kafka. It needs DESCRIBE on the cluster."""
     if DESCRIBE_TIERS not in (await cluster.connection(node)).versions:
         return DescribeTiersResponse()
     answer = cast(DescribeTiersResponse, await cluster.call(DESCRIBE_TIERS, DescribeTiersRequest(topic), node=node))

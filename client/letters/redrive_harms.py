@@ -26,7 +26,7 @@ from .topics import fetch_broker_retentions
 
 # Idle groups cause only a warning, so no more than these are read.
 IDLE_MAX = 1_000
-# Assumed if the brokers do not tell their retention of offsets. It is the default of Kafka and of Logeion 0.3.0.
+# Assumed if the brokers do not tell their retention of offsets. It is the default of Kafka.
 OFFSETS_KEPT_MINUTES = 7 * 24 * 60
 _HIDDEN = "groups that this user may not describe"
 
@@ -106,7 +106,7 @@ async def _topics_read_by_group(admin: Admin, group: GroupListing) -> set[str] |
 
 
 async def _fetch_hidden_readers(cluster: Cluster, topics: list[str]) -> list[dict[str, HiddenReaders]]:
-    """Each broker's answer, by topic. Those of Kafka and of Logeion 0.3.0 are empty."""
+    """Each broker's answer, by topic. Those of Kafka are empty."""
     # The filter keeps the list of groups out of the response.
     request = apis.ListGroupsRequest(states_filter=["Dead"], hidden_readers_of=topics)
 

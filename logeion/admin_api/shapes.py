@@ -64,7 +64,7 @@ class Search(Selection, frozen=True, kw_only=True):
     ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
     Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all. The node that asks decodes
     them, and so takes up to ``undecided_max`` records beyond ``limit``, of which only a schema tells whether they
-    match. It compares decoded keys with ``key`` only if it says ``decodes_key``; older releases do not.
+    match. It compares decoded keys with ``key`` only if it says ``decodes_key``; a node of 0.6.0 does not.
     """
 
     partition: int
@@ -82,9 +82,8 @@ class Search(Selection, frozen=True, kw_only=True):
 class Found(msgspec.Struct, kw_only=True):
     """The result of a search, in its direction. The offsets from ``low`` to below ``high`` are not searched yet.
 
-    ``by_field`` says that the search has obeyed ``Search.field``, which older releases do not know.
-    Without ``by_text`` it has compared only raw bytes. Without ``by_selection`` it has ignored the key, the timestamps
-    and ``committed``. Without ``by_decoded_key`` it has left out the keys that only their schema makes equal.
+    ``by_field``, ``by_text`` and ``by_selection`` are for a node of 0.6.0, which takes a result without them for
+    unfiltered. Without ``by_decoded_key`` the search has left out the keys that only their schema makes equal.
 
     ``unsure`` counts the records of which only a schema tells whether they match, and ``too_large`` those of that kind
     that were left out. ``undecided`` has the offsets of the records that may lack the text.

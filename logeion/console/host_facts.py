@@ -23,7 +23,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     ``certificates`` has the end of each certificate file's validity; None if the file cannot be read. ``strays`` has
     the bytes of each directory that the node has set aside. ``cores`` and ``load`` are the whole host's, also in a
-    container. ``allowed_cores`` is what this process may use; older nodes tell neither that nor ``build``.
+    container. ``allowed_cores`` is what this process may use.
     ``build_advice`` comes from the host, because only it knows whether it can compile.
     """
 

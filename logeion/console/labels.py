@@ -49,12 +49,10 @@ QUEUE_STATES = GROUP_STATES | {
     "left_stuck": ("no worker, stuck", ""),
 }
 _TONES: dict[str, Tone] = {"caught_up": "good", "away": "warn", "beyond_end": "bad"}
-# A node of release 0.4.0 sends only ``progress``.
-_BY_PROGRESS = {"working": "reading", "stuck": "standing", "blocked": "behind_transaction", "no_consumer": "away"}
 # The words for which a filter has to judge all groups.
 WORDS = (
     *GROUP_STATES,
-    *_BY_PROGRESS,
+    *("working", "stuck", "blocked", "no_consumer"),
     *(word for words in GROUP_STATES.values() for word in words),
     *("at risk", "falling behind", "catches up", "deleted unread", "skipped", "moved back"),
 )
@@ -67,7 +65,7 @@ def label_reader(row: Mapping[str, Any], reader: Reader = "group") -> list[Label
 
 def _label_state(row: Mapping[str, Any], reader: Reader) -> Iterator[Label]:
     progress, standstill_ms = row.get("progress", ""), row.get("standstill_ms")
-    activity = row.get("activity") or _BY_PROGRESS.get(progress, progress)
+    activity = row.get("activity", "")
     states = QUEUE_STATES if reader == "queue" else GROUP_STATES
     state, cause = states.get(activity, (activity.replace("_", " "), ""))
     if activity == "caught_up" and row.get("delayed"):

@@ -46,12 +46,12 @@ class _Reader(NamedTuple):
         return _format_lag(rows, "job" if self.kind == "queue" else "record")
 
 
-def find_group_problems(group: str, verdicts: Sequence[Verdict], absent_ms: int, *, described: bool) -> list[Finding]:
-    """The findings of a group. ``absent_ms`` stands in for the histories' figure, which release 0.4.0 lacks."""
+def find_group_problems(group: str, verdicts: Sequence[Verdict], *, described: bool) -> list[Finding]:
+    """The findings of a group."""
     reader, hot = _Reader("group", group, described), dict(_find_hot_partitions(group, verdicts))
     finders = (_find_risk, _find_blocking_transaction, _find_missed_offsets, _find_skipped_records, _find_overshoot)
     found = [finding for find in finders for finding in find(reader, verdicts)]
-    found += (*_find_standstill(reader, verdicts), *_find_absence(reader, verdicts, absent_ms), *hot.values())
+    found += (*_find_standstill(reader, verdicts), *_find_absence(reader, verdicts), *hot.values())
     return sort_by_urgency([*found, *_find_falling_behind(reader, [row for row in verdicts if row.topic not in hot])])
 
 
@@ -226,17 +226,14 @@ def _explain_crash_loop(poll_ms: int) -> str:
     return ", perhaps at a bad record" + (", or because a batch outlasts max.poll.interval.ms" if poll_ms else "")
 
 
-def _find_absence(reader: _Reader, verdicts: Sequence[Verdict], group_absent_ms: int = 0) -> list[Finding]:
-    def get_absent_ms(row: Verdict) -> int:
-        return group_absent_ms if row.history.activity is None and row.history.last_member else row.history.absent_ms
-
+def _find_absence(reader: _Reader, verdicts: Sequence[Verdict]) -> list[Finding]:
     stuck = {row.topic for row in verdicts if row.is_stuck and not row.may_be_done}
-    rows = [row for row in verdicts if row.lag and row.progress == "no_consumer" and get_absent_ms(row) >= STUCK_MS]
+    rows = [row for row in verdicts if row.lag and row.progress == "no_consumer" and row.history.absent_ms >= STUCK_MS]
     if not (rows := [row for row in rows if row.topic not in stuck and not row.is_stuck]):
         return []
     first, who = rows[0], reader.consumer
     others = any(row.member and row.topic != first.topic for row in verdicts)
-    title = f"has had no {who}{f' of {first.topic}' * others} for {format_age(get_absent_ms(first))}"
+    title = f"has had no {who}{f' of {first.topic}' * others} for {format_age(first.history.absent_ms)}"
     last = f"The last one was {_format_member(member)}. " if (member := first.history.last_member) else ""
     detail = f"Nobody reads {_format_partitions(rows)}. {last}{reader.format_lag(rows)}"
     detail += _advise_deletion(reader, verdicts, first)

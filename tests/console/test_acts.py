@@ -401,13 +401,13 @@ def test_the_disks_and_settings_of_all_nodes_and_a_slow_reassignment(users: User
 
 
 def test_a_node_without_the_socket_for_consoles_is_named(users: Users, http: httpx.Client) -> None:
-    """An older release has no such socket."""
+    """A Gateway that starts has no such socket yet."""
     inbox = Path(users.nodes.details["nodes"][1]["token_file"]).with_name("run") / "console.in"
     hidden = inbox.rename(inbox.with_suffix(".hidden"))
     try:
         assert [bool(disk["error"]) for disk in http.get("/api/disks").json()["rows"]] == [False, True]
         answer = http.get("/api/node/settings?node=2")
-        assert answer.status_code == 503 and "older release" in answer.json()["error"]
+        assert answer.status_code == 503 and "its Gateway is starting" in answer.json()["error"]
     finally:
         hidden.rename(inbox)
 

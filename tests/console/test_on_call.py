@@ -148,7 +148,7 @@ def test_the_page_the_command_and_the_finding_name_a_members_instance(users: Use
         )
     history = History("standing", standstill_ms=600_000, assigned_ms=600_000)
     verdict = assess_progress("paid", 0, 1, Bounds(0, 9), Member(**member), history)
-    [stuck] = find_group_problems("pay", [verdict], 0, described=False)
+    [stuck] = find_group_problems("pay", [verdict], described=False)
     assert "Its consumer, instance 'pay.web1.2' of client" in stuck.detail
 
 

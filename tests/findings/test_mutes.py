@@ -1,4 +1,4 @@
-"""Mutes: their patterns and ends, who may set and see them, the console's forms, and older nodes."""
+"""Mutes: their patterns and ends, who may set and see them, and the console's forms."""
 
 import fnmatch
 import random
@@ -18,10 +18,7 @@ from tests.console.users import WITHIN_S, whole, with_users
 from tests.findings.samples import build_image
 from tests.harness.browser import address, chromium, token
 from tests.harness.polling import until
-from tests.harness.served import served
-from tests.harness.tools import require_commit
 
-BEFORE_MUTES = "bfd45211"
 HOSTILE = "ours-<img src=x onerror=alert(1)>:\x1b[2J"
 
 
@@ -186,35 +183,3 @@ def test_a_finding_is_muted_in_the_console_and_stays_one_click_away(users, admin
         page.get_by_role("button", name="Unmute").click()
         submit(page)
         expect(page.locator("main")).to_contain_text("Nothing is muted.")
-
-
-@pytest.mark.second_tier
-@pytest.mark.release
-def test_a_mute_needs_a_new_controller_and_outlasts_a_roll_back(tmp_path):
-    require_commit(BEFORE_MUTES)
-    with served(tmp_path, "abc", commit=BEFORE_MUTES) as cluster:
-        old = dict(cluster.sources)
-
-        def restart(node, *, upgraded):
-            cluster.stop(node)
-            cluster.sources.pop(node) if upgraded else cluster.sources.update({node: old[node]})
-            cluster.start(node)
-            cluster.wait_healthy()
-
-        def find_controller():
-            return cluster.json("cluster", "describe")["controller"]
-
-        new = min({1, 2, 3} - {find_controller()})
-        restart(new, upgraded=True)
-        refused = cluster.attempt("mute", "add", "group", "first")
-        assert refused.returncode and "upgrade all nodes" in refused.stderr
-        assert "unhealthy" not in cluster.ask("top", "--once")
-        for node in {1, 2, 3} - {new}:
-            restart(node, upgraded=True)
-        restart(min({1, 2, 3} - {find_controller()}), upgraded=False)
-        cluster.ask("mute", "add", "group", "ci-*")
-        for upgraded in (False, True):
-            for node in (node for node in (1, 2, 3) if (node in cluster.sources) == upgraded):
-                restart(node, upgraded=upgraded)
-            cluster.ask("topic", "create", f"after-{upgraded}")
-        assert [row["name"] for row in cluster.json("mute", "ls")["mutes"]] == ["ci-*"]

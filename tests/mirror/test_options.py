@@ -7,16 +7,12 @@ import asyncio
 import pytest
 
 import logeion
-from logeion.actors.metadata.features import OFFERED, SUPPORTED
-from logeion.actors.metadata.image import BrokerRegistered, MetadataImage
 from logeion.actors.mirror.copier import format_source_error
-from logeion.actors.rules.mirrors import check_nodes_support_options
 from logeion.client.admin.mirror_source import build_source_cluster
 from logeion.client.errors import ClientError, ConnectError
 from logeion.testing import broker
 from logeion.wire import apis
-from logeion.wire.errors import InvalidRequestError
-from logeion.wire.mirrors import Alter, Create, MirrorDefinition, Secrets, Source
+from logeion.wire.mirrors import Secrets, Source
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
@@ -24,38 +20,6 @@ from tests.mirror.harness import EARLIEST, WITHIN_S, await_copy, offsets
 
 INIT_PRODUCER_ID = 22
 ADVICE = "check that this broker runs, and that all nodes here reach this address"
-
-
-def cluster_of(*features):
-    image = MetadataImage()
-    for node, offered in enumerate(features, 1):
-        fields = {"incarnation": "i", "directory_id": "d", "host": "h", "port": 1, "broker_epoch": node}
-        image.apply(BrokerRegistered(node=node, features=offered, **fields))
-    return image
-
-
-def create(**options):
-    return Create("id", MirrorDefinition(name="m", source=Source(bootstrap_servers="h:1"), **options), Secrets())
-
-
-@pytest.mark.parametrize(
-    "change",
-    [
-        create(exclude=("t",)),
-        create(follow_start=True),
-        Alter("m", follow_start=True),
-        Alter("m", follow_start=False),
-    ],
-)
-def test_an_option_is_refused_until_all_nodes_know_it(change):
-    with pytest.raises(InvalidRequestError, match="upgrade all nodes"):
-        check_nodes_support_options(cluster_of(OFFERED, SUPPORTED), change)
-    check_nodes_support_options(cluster_of(OFFERED, OFFERED), change)
-
-
-@pytest.mark.parametrize("change", [create(topics=("t",)), Alter("m", bytes_per_second=1)])
-def test_an_older_node_does_not_prevent_a_change_without_these_options(change):
-    check_nodes_support_options(cluster_of(OFFERED, SUPPORTED), change)
 
 
 def test_only_the_advice_for_a_broker_that_is_down_is_replaced():

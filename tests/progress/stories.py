@@ -186,7 +186,7 @@ class Story:
         if group.share:
             self.findings = find_queue_problems("g", self.verdicts, described=False)
         else:
-            self.findings = find_group_problems("g", self.verdicts, group.absent_ms, described=False)
+            self.findings = find_group_problems("g", self.verdicts, described=False)
         self.kinds |= {finding.kind for finding in self.findings}
         if self.scraped:
             metrics = (queue_progress_metrics if group.share else progress_metrics)([("g", self.verdicts)])

@@ -62,21 +62,6 @@ def test_a_partition_that_its_topic_has_gained_waits_from_its_first_record():
     assert committed_offsets_by_partition(group, IMAGE).items() >= {((ORDERS, 0), 7), ((ORDERS, 1), 0)}
 
 
-def test_the_counters_of_release_0_4_still_give_the_states_and_the_findings():
-    member = Member("1", "app", "h")
-    for counters, present, expected in (
-        ({"standstill_ms": 9_000, "assigned_ms": 9_000}, True, ("working", "no_consumer")),
-        ({"standstill_ms": 40_000, "assigned_ms": 40_000}, True, ("stuck", "stuck")),
-        ({"standstill_ms": 40_000, "assigned_ms": 40_000, "at_transaction": True}, True, ("blocked", "blocked")),
-        ({"standstill_ms": 99_000, "assigned_ms": 40_000}, False, ("no_consumer", "no_consumer")),
-        ({"standstill_ms": 99_000, "assigned_ms": 95_000}, False, ("no_consumer", "stuck")),
-        ({"standstill_ms": 40_000, "attempts": 3}, False, ("no_consumer", "stuck")),
-    ):
-        verdict = assess_progress("t", 0, 5, LOG, member if present else None, History(last_member=member, **counters))
-        kinds = [finding.kind for finding in find_group_problems("g", [verdict], 60_000, described=False)]
-        assert (verdict.progress, kinds) == (expected[0], [] if expected[0] == "working" else [expected[1]])
-
-
 def test_losses_that_can_be_prevented_come_first_and_then_the_larger_numbers():
     def make(name, level, records, left_ms=None):
         return Finding("", level, name, "", "", [], records=records, time_left_ms=left_ms)
@@ -105,7 +90,7 @@ def test_the_trouble_in_one_topic_hides_none_in_another():
         assess("stuck", activity="standing", standstill_ms=60_000),
         assess("left", member=None, activity="away", absent_ms=60_000),
     ]
-    found = {finding.kind: finding.detail for finding in find_group_problems("g", rows, 0, described=False)}
+    found = {finding.kind: finding.detail for finding in find_group_problems("g", rows, described=False)}
     assert found.keys() == {"hot_partition", "falling_behind", "stuck", "no_consumer"}
     assert "in slow-0 than" in found["falling_behind"] and "group delete-offsets" in found["no_consumer"]
 
@@ -113,7 +98,7 @@ def test_the_trouble_in_one_topic_hides_none_in_another():
 def test_the_lag_of_a_compacted_topic_is_called_an_upper_limit():
     history = History(activity="standing", standstill_ms=40_000)
     verdict = assess_progress("t", 0, 0, Bounds(0, 3_000, compacted=True), Member("1", "app", "h"), history)
-    assert find_group_problems("g", [verdict], 0, described=False)[0].detail.endswith("At most 3,000 records wait.")
+    assert find_group_problems("g", [verdict], described=False)[0].detail.endswith("At most 3,000 records wait.")
 
 
 def test_a_user_who_may_not_describe_one_topic_of_a_group_learns_no_former_or_awaited_member():
@@ -127,5 +112,5 @@ def test_a_user_who_may_not_describe_one_topic_of_a_group_learns_no_former_or_aw
     for member in (None, secret):
         verdicts = [assess_progress(topic, 0, 5, LOG, member, history) for topic in ("open", "shut")]
         visible = redact_verdicts_for_user(verdicts, Permissions(access, "User:ada", "127.0.0.1"))
-        shown = msgspec.json.encode([visible.verdicts, find_group_problems("g", visible.verdicts, 0, described=True)])
+        shown = msgspec.json.encode([visible.verdicts, find_group_problems("g", visible.verdicts, described=True)])
         assert b"open" in shown and b"secret" not in shown and b"shut" not in shown

@@ -116,7 +116,7 @@ def test_the_findings_of_an_absent_group_end_and_return_with_it(retention_days, 
     story.start, story.reports = story.ends[0], []
     story.series.clear()
     story.run(2 * MINUTE)
-    assert not (story.findings or story.reports or find_group_problems("g", story.verdicts, 0, described=True))
+    assert not (story.findings or story.reports or find_group_problems("g", story.verdicts, described=True))
     assert not [name for name in story.series if re.search("missed|at_risk|absent|overdue", name)]
     assert not story.watch.list_notable_groups(story.now) and not story.watch.has_stake("g")
 

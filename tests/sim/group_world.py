@@ -72,7 +72,6 @@ class Host:
         for record in world.log.newest.values():
             self.machine.replay(record)
         self.machine.topics = {TOPIC: (TOPIC_ID, PARTITIONS)}
-        self.machine.migrates = True
         self.machine.on_loaded(world.now())
 
     def handle(self, token: int, request: Message) -> None:

@@ -210,7 +210,6 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     raft.test_a_false_verdict_cuts_short_only_the_lease_of_a_leader_that_confirms_its_reads: [
         Plant(voters.reads_by_lease, "confirms reads in term", RAFT),
-        Plant(voters.older_lease_ignored, "still has its lease", RAFT),
     ],
     raft.test_a_late_copy_of_an_append_takes_nothing_back: [
         Plant(cluster.truncate_committed, "its log ends at", RAFT),

@@ -249,8 +249,6 @@ class World:
         spares = (len(self.voters) + 1, len(self.voters) + 2) if self.changes else ()
         self.hosts = {number: Host(self, number, self.voters) for number in self.voters}
         self.hosts.update({number: Host(self, number, ()) for number in spares})
-        # Voters of a release whose reads rely on the lease alone.
-        self.older = {number for number in self.hosts if self.random.random() < 0.25}
         self.proposals = 0
         self.transfers = self.disks_lost = 0
         self.marked = 0
@@ -307,11 +305,11 @@ class World:
     def send(self, sender: int, to: int, message: Told) -> None:
         if to == sender or to not in self.hosts:
             raise Violated(f"{sender} sends to {to}")
+        if isinstance(message, AppendEntries) and not message.confirms_reads:
+            raise Violated("a follower of 0.6.0 would wait for this leader's lease")
         self.transfers += isinstance(message, TakeOver)
         if (sender, to) in self.cut or (sender == self.answers_only and not isinstance(message, VoteAnswered)):
             return
-        if sender in self.older and isinstance(message, AppendEntries):
-            message = msgspec.structs.replace(message, confirms_reads=False)
         copies = 1
         if not self.calm:
             if self.random.random() < self.loss:

@@ -8,6 +8,7 @@ from logeion.cli.actors.top_lines import Top
 NONE = {"total": 0}
 OVERVIEW = {
     "healthy": True,
+    "state": "",
     "controller": 1,
     "topics": 0,
     "partitions": 0,
@@ -39,11 +40,10 @@ def test_a_silent_leader_or_a_topic_that_begins_anew_gives_no_rate():
     assert rates == ["-", "-", "-", "-", "2"]
 
 
-def test_the_first_picture_has_the_nodes_verdict_and_an_older_node_gives_none():
-    older = {"name": "older", "members": 1, "lag": 9}
-    hung = older | {"name": "hung", "progress": "stuck", "standstill_ms": 240_000, "lag_ms": 250_000}
-    text = shown(Top(), 0, {}, [hung, older])
-    assert "hung 1 9 4 min stuck for 4 min" in text and "older 1 9 - █" in text
+def test_the_first_picture_has_the_nodes_verdict():
+    hung = {"name": "hung", "members": 1, "lag": 9, "progress": "stuck", "activity": "standing"}
+    text = shown(Top(), 0, {}, [hung | {"standstill_ms": 240_000, "lag_ms": 250_000}])
+    assert "hung 1 9 4 min stuck for 4 min" in text
 
 
 def test_findings_come_first_stay_text_and_leave_room_for_the_rest():
@@ -63,8 +63,8 @@ def test_only_the_nodes_are_called_healthy_just_after_a_coordinators_move():
 
 def test_the_headline_follows_the_nodes_state_and_counts_what_is_muted():
     row = {"kind": "slow_disk", "level": "warning", "name": "1", "title": "T", "detail": "", "command": []}
-    unhealthy, calm = OVERVIEW | {"healthy": False}, {"rows": [], "total": 0, "muted": 2}
-    assert shown(Top(), 0, {}, overview=unhealthy).startswith("unhealthy:"), "an older node tells no state"
+    unhealthy, calm = OVERVIEW | {"healthy": False, "state": "unhealthy"}, {"rows": [], "total": 0, "muted": 2}
+    assert shown(Top(), 0, {}, overview=unhealthy).startswith("unhealthy:")
     muted = shown(Top(), 0, {}, overview=unhealthy | {"state": ""}, attention=calm)
     assert re.match("healthy: .*, 2 muted findings", muted)
     assert "\nneeds attention: " in shown(Top(), 0, {}, attention={"rows": [row], "total": 1})
@@ -86,9 +86,10 @@ def test_a_queue_is_marked_without_workers_and_when_its_dead_letters_are_held():
     for second in range(6):
         figures = (("alone", 0, 0), ("held", 1, 3), ("passing", 1, second % 2))
         rows = [{"name": name, "members": members, "archiving": held, **counts} for name, members, held in figures]
+        rows[0] |= {"progress": "no_consumer", "activity": "away"}
         queues = {"rows": rows, "total": 3, "at_ms": second * 1000}
         picture = top.build_screen(OVERVIEW, empty, empty, Tree(chaos=False, nodes=[], faults=[]), queues)
         marked = re.findall(
-            r"(\w+) .* (no workers|dead letters held)", "\n".join(line.plain for line in picture(120, 20))
+            r"(\w+) .* (no worker|dead letters held)", "\n".join(line.plain for line in picture(120, 20))
         )
-        assert marked == [("alone", "no workers"), ("held", "dead letters held")][: 1 + (second == 5)]
+        assert marked == [("alone", "no worker"), ("held", "dead letters held")][: 1 + (second == 5)]

@@ -37,13 +37,13 @@ def on_leader_resigned(voter: Voter, message: TakeOver, now: float, out: Effects
 def on_leader_gone(voter: Voter, message: LeaderGone, now: float) -> None:
     """Stand for election as soon as the leader's lease must be over: the leader's process has most likely ended.
 
-    The lease of a leader that seems killed is not awaited, unless that leader's reads rely on it. An election still
+    The lease of a leader that seems killed is not awaited, because no read relies on it. An election still
     needs a majority of voters that have each given up the leader.
     """
     role = voter.role
     if not isinstance(role, Follower) or role.leader != message.voter:
         return
-    if message.killed and role.leader_confirms_reads:
+    if message.killed:
         _give_up_leader(voter, role, now)
     else:
         settings = voter.settings

@@ -15,7 +15,6 @@ def on_append_entries(voter: Voter, message: AppendEntries, now: float, out: Eff
         queue_message(out.after, message.voter, answer)
         return
     role = _follow_leader(voter, message.term, message.voter, now)
-    role.leader_confirms_reads = message.confirms_reads
     if role.whole:
         _clear_blank_state(voter, message.voter)
     log = voter.log

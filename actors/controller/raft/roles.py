@@ -33,8 +33,6 @@ class Follower(msgspec.Struct):
     whole: bool = False
     """Whether everything has arrived that this leader knew to be committed at a time when it surely led. A blank voter
     stops being blank once all of that is on its disk."""
-    leader_confirms_reads: bool = False
-    """Whether this leader's reads stay correct if it is replaced within its lease."""
 
 
 class PreCandidate(msgspec.Struct):

@@ -12,7 +12,7 @@ from logeion.wire.mirrors import PROMOTED, MirrorDescription, PromotionReport, R
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
 from ...metadata.image import MetadataImage
-from ...rules.mirrors import check_feature_level, check_nodes_support_options, mirrored_topics, require_mirror
+from ...rules.mirrors import check_feature_level, mirrored_topics, require_mirror
 from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import ALTER, CLUSTER, DESCRIBE
 from ..core.lane_errors import MIRROR, check_reply_type, to_kafka_error
@@ -67,7 +67,6 @@ def _decode_command(command: bytes) -> mirrors.Command:
 async def _execute_command(cluster: ClusterView, command: mirrors.Command, deadline: Deadline) -> Result:
     # The client's last change may have gone through another node. Without a quorum, what is known here must do.
     await cluster.confirmation.wait_for_confirmation(min(1.0, deadline.remaining_s / 4), began=cluster.loop.time())
-    # The Controller of an older release could not even read the messages.
     check_feature_level(cluster.image)
     match command:
         case mirrors.ListAll():
@@ -77,7 +76,6 @@ async def _execute_command(cluster: ClusterView, command: mirrors.Command, deadl
         case mirrors.Promote():
             return Result(report=await _promote_mirror(cluster, command, deadline))
         case _:
-            check_nodes_support_options(cluster.image, command)
             change = m.ChangeMirror(change=command, now_ms=cluster.system.now_ms())
             try:
                 reply = await call_controller(cluster, change, m.Recorded, deadline)

@@ -55,8 +55,8 @@ class UserCluster(Cluster):
                 ours, address, client_id=self.client_id, timeout_s=self.connect_timeout_s
             )
         except (OSError, LaneError, LogeionError) as error:
-            old = f"no {m.CONSOLE} here" in str(error)
-            cause = "its Gateway is starting, or is of an older release" if old else str(error) or "timed out"
+            is_absent = f"no {m.CONSOLE} here" in str(error)
+            cause = "its Gateway is starting" if is_absent else str(error) or "timed out"
             raise ConnectError(f"node {address.port}", learned_from, cause, "see `logeion cluster health`") from error
 
     async def _connect_to_gateway(self, node: int) -> socket.socket:

@@ -73,7 +73,7 @@ async def disks(kafka: Kafka, call: Call) -> object:
     async def describe_disk(cluster: Cluster, node: int) -> Disk:
         found = await _describe_log_dir(cluster, node, None)
         if found is None:
-            return Disk(node, error=f"node {node} does not answer, or runs an older release")
+            return Disk(node, error=f"node {node} does not answer")
         path, sizes = found.log_dir if Need.RECORDS in call.caller.needs else None, _partition_sizes(found)
         return Disk(node, path, found.total_bytes, found.usable_bytes, sum(sizes.values()), len(sizes))
 

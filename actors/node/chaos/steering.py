@@ -184,8 +184,6 @@ class NodeSteering(Component):
             raise HttpError(503, error.reason) from error
         except (OSError, LaneError) as error:
             cause = str(error) or "timed out"
-            if f"no {m.STEERING} here" in cause:
-                cause = "it runs an older release"
             raise HttpError(503, f"node {node} does not answer: {cause}", "see `logeion cluster health`") from error
 
     async def _dial(self, node: int) -> Lane:

@@ -14,7 +14,7 @@ from logeion.findings.mutes import BY_OPERATOR, LONGEST_S, MUTE, MUTES_MAX, MUTE
 from logeion.progress.verdict import format_age
 from logeion.units import parse_duration
 from logeion.wire.acls import Operation
-from logeion.wire.errors import InvalidConfigError, InvalidRequestError
+from logeion.wire.errors import InvalidConfigError
 
 from ... import messages as m
 from ...lanes.errors import LaneError, RefusedError
@@ -221,8 +221,6 @@ class FindingsApi:
                     await asyncio.sleep(APPLIED_S)
         except (LaneError, TimeoutError) as error:
             code = error.code if isinstance(error, RefusedError) else None
-            if code == InvalidRequestError.code:
-                raise HttpError(409, "the controller runs a release without mutes", "upgrade all nodes") from error
             if code == InvalidConfigError.code:
                 raise HttpError(409, str(error)) from error
             hint = "see `logeion cluster health`, and try again"

@@ -16,7 +16,7 @@ KEPT_S = 3.0
 
 
 class HostFindings:
-    """A node of an older release answers without findings."""
+    """The findings that each node and its workers have about themselves."""
 
     def __init__(self, monitor: Monitor) -> None:
         self._monitor = monitor

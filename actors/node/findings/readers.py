@@ -44,7 +44,7 @@ class ReaderFindings:
             if group.share:
                 has_letters = has_readable_letters(image, viewer.rights, group.group)
                 return find_queue_problems(group.group, verdicts, described=False, has_letters=has_letters)
-            return find_group_problems(group.group, verdicts, group.absent_ms, described=False)
+            return find_group_problems(group.group, verdicts, described=False)
 
         found = await map_in_time_slices(findings_for_group, [*offsets.groups, *offsets.queues])
         return Found(list(chain.from_iterable(found)), offsets.all_groups)

@@ -34,7 +34,6 @@ class RefusalFindings:
         self._refusals = Recent(self._gather_refusals)
 
     async def _gather_refusals(self) -> tuple[list[Refusal], bool]:
-        # An older node closes its lane at an unknown message. With ``clients`` it answers this one, without refusals.
         answers = await self._monitor.offsets.query_nodes(m.DescribeLogs(clients=True, refusals=True), LOGS_S)
         rows = refusals.merge_refusals(row for answer in answers.values() if answer for row in answer.refusals)
         lasting, mutes = list_lasting_refusals(rows, self._monitor.node_state.image), read_mutes(self._monitor)

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import msgspec
 
 from ... import messages as m
-from ...metadata.features import JOURNAL, LOG_REPORTS, all_nodes_support_level
+from ...metadata.features import JOURNAL
 from ...metadata.image import (
     LOSS,
     BrokerChanged,
@@ -31,8 +31,6 @@ class SlicePeers:
     def __init__(self, node: int) -> None:
         self.node = node
         self._changed = -1
-        # Whether all nodes know ``LogReport``, as of the last ``peers_for``.
-        self.all_report: bool = False
         self._known: dict[tuple[int, ...], dict[int, m.Peer]] = {}
 
     def peers_for(self, image: MetadataImage, replicas: list[int]) -> dict[int, m.Peer]:
@@ -40,7 +38,6 @@ class SlicePeers:
         if self._changed != image.brokers_changed:
             self._changed = image.brokers_changed
             self._known.clear()
-            self.all_report = all_nodes_support_level(image, LOG_REPORTS, 1)
         found = self._known.get(tuple(replicas))
         if found is None:
             found = self._known[tuple(replicas)] = {
@@ -76,9 +73,7 @@ def build_partition_metadata_slice(
         recovering=state.recovering,
         elr=state.elr,
         report_end=state.needs_log_comparison and not state.has_reported_log_end(peers.node),
-        report_loss=topic is not None
-        and peers.all_report
-        and f"{topic.name}-{state.partition}" not in image.unacknowledged_losses,
+        report_loss=topic is not None and f"{topic.name}-{state.partition}" not in image.unacknowledged_losses,
         epoch_gap=state.epoch_gap,
         journal=bool(image.features.get(JOURNAL)),
         tier_id=image.tier_id(state.topic_id),

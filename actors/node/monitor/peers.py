@@ -13,7 +13,6 @@ from ...lanes.lane import Lane, LaneError, socket_path
 from ...lanes.lookups import verify_peer_node
 from ...lanes.pool import LanePool
 from ...messages import Message
-from ...metadata.features import SETTINGS, supports_feature_level
 from ...metadata.image import MetadataImage
 from ...runtime.system import System
 
@@ -74,8 +73,8 @@ class Peers:
             broker = self.image().brokers.get(node)
             if broker is None:
                 raise LaneError("the partition has no leader")
-            if self._alone or not supports_feature_level(broker.features, SETTINGS, 1):
-                raise LaneError(f"node {node} is of a release that does not tell offsets")
+            if self._alone:
+                raise LaneError(f"node {node} cannot be asked without cluster.voters")
             return verify_peer_node(node, await self.system.dial_host(broker.cluster_host, broker.cluster_port, target))
         except (OSError, ConfigError) as error:
             raise _no_response_error(node, error) from error

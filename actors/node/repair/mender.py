@@ -16,7 +16,6 @@ from logeion.wire.errors import StorageError
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ...metadata.features import SETTINGS, supports_feature_level
 from ...runtime.shell import TRANSIENT
 from ..machine.events import Mend, Mended
 from ..monitor.peers import Peers
@@ -165,19 +164,17 @@ class Mender:
         return self._node_state.is_replica_dispensable(self._node_state.locals[self._copy.key])
 
     async def _is_leader_log_intact(self) -> bool:
-        """Whether another replica leads, and has just read its whole log. An older release cannot, and is believed."""
+        """Whether another replica leads, and has just read its whole log."""
         topic_id, partition = self._copy.key
         asked = m.CheckCopy(topic_id=topic_id, partition=partition)
         while (
             self._is_replica_dispensable()
             and (state := self._node_state.image.partition(topic_id, partition)) is not None
         ):
-            if not supports_feature_level(self._node_state.image.brokers[state.leader].features, SETTINGS, 1):
-                return True
             try:
                 answer = await self._peers.request(state.leader, m.REPAIR, asked, m.CopyChecked, ASK_S)
-            except LaneError as error:
-                return f"no {m.REPAIR} here" in str(error)
+            except LaneError:
+                return False
             if answer.sound is not None:
                 return answer.sound
         return False

@@ -9,7 +9,7 @@ import click
 
 from logeion.admin_api.steering import NodeTree, Tree
 from logeion.cli.actors.tree import fetch_programs
-from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, connection_options
+from logeion.cli.kit.common import NOT_AUTHORISED, CliError, connection_options
 from logeion.cli.kit.hints import given_connection_flags
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import stdout_is_terminal
@@ -41,14 +41,6 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
 
     cluster, shown = AnyNode(bootstrap, timeout_s), Top(given_connection_flags())
 
-    def fetch_findings() -> dict[str, Any] | None:
-        try:
-            return cluster.get_json("/api/attention", dict[str, Any], limit=MOST)
-        except CliError as error:
-            if error.exit_code != NOT_FOUND:
-                raise
-            return None  # the node is of an older release
-
     def fetch_if_allowed[T](path: str, shape: type[T]) -> T | None:
         try:
             return cluster.get_json(path, shape, limit=MOST)
@@ -73,7 +65,7 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
             queues,
             fetch_programs(cluster),
             mirrors,
-            fetch_findings(),
+            cluster.get_json("/api/attention", dict[str, Any], limit=MOST),
         )
 
     if stdout_is_terminal() and not once:

@@ -92,7 +92,6 @@ class Top:
             if row["node"] in trees
         ]
         heads = ("NODE", "STATE", ">LEADS", ">CLIENTS", ">RECORDS/S", ">IN/S", ">OUT/S", ">MEMORY", ">RESTARTS")
-        # A node of release 0.4.0 has no such list.
         listed = attention or {"rows": [], "total": 0}
         findings, total = findings_from_json(listed["rows"]), listed["total"]
         lines = [
@@ -173,8 +172,6 @@ class Top:
                 self._record_sample(row["name"], row, key, queues["at_ms"]) for key in ("waiting", "archiving")
             )
             remark = _labels_cell(row, "queue")
-            if "activity" not in row and (row["waiting"] or row["delayed"]) and not row["members"]:
-                remark = escaped_text_cell("no workers", "yellow")  # the node is of release 0.4.0
             if (letters := held.recent_values(HELD_MS)) and all(letters):
                 remark = escaped_text_cell("dead letters held", "bold red")
             numbers = (_number_cell(row[key]) for key in ("members", "waiting", "locked", "delayed", "dead"))
@@ -220,8 +217,8 @@ def _format_headline(overview: Answer, groups: int, listed: Answer) -> Text:
     facts = _format_unhealthy_counts(overview)
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
     partitions = format_count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
-    # The state leaves out what is muted. An older node tells none.
-    if overview.get("state", not overview["healthy"]):
+    # The state leaves out what is muted.
+    if overview["state"]:
         health = ("unhealthy", "bold red")
     elif listed["total"]:
         health = ("needs attention", "bold red" if listed["rows"][0]["level"] == "error" else "bold yellow")

@@ -67,13 +67,8 @@ def tree(
 
 
 def fetch_programs(cluster: AnyNode, match: str = "") -> list[Job]:
-    """The programs that have reported lately. A node of an earlier release knows of none."""
-    try:
-        found = cluster.get_json("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
-    except CliError as error:
-        if error.exit_code != NOT_FOUND:
-            raise
-        return []
+    """The programs that have reported lately."""
+    found = cluster.get_json("/api/jobs", Jobs, match=match, limit=JOBS_MAX).rows
     return [job for job in found if job.runners or job.problem]
 
 

@@ -139,7 +139,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     judged = assess_partition_progress(info, rows, known)
     # Without the node, the offsets alone show some problems.
     attention = node.fetch_group_attention(name) or Attention(
-        find_group_problems(name, judged.partitions, judged.absent_ms, described=True)
+        find_group_problems(name, judged.partitions, described=True)
     )
     rebalances = node.fetch_rebalances(name)
     if output == "json":

@@ -69,7 +69,7 @@ def read_reader_attention(answer: dict[str, Any]) -> Attention:
 
 
 class NodeHistory:
-    """Asks the admin HTTP. Kafka, an older node, a closed port or a missing right give no answer, and no error."""
+    """Asks the admin HTTP. Kafka, a closed port or a missing right give no answer, and no error."""
 
     def __init__(self, bootstrap: str, timeout_s: float, connect_s: float = CONNECT_S) -> None:
         self._node: AdminNode | None = None

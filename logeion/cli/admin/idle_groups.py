@@ -64,7 +64,7 @@ async def _list_deletable_groups(cluster: Cluster) -> list[str]:
         if not cast(apis.DeleteGroupsResponse, await cluster.call(DELETE_GROUPS, probe, node=node)).only_idle:
             raise CliError(
                 f"broker {node} cannot check that a group is idle when it deletes the group",
-                "--idle needs nodes of Logeion that are newer than 0.4.0; delete the groups by name",
+                "--idle needs nodes of Logeion; delete the groups by name",
             )
     idle = [listed.group for listed in groups if listed.idle]
     return [name for name in idle if not is_receipt_group(name) and not name.startswith(REDRIVE_PREFIX)]

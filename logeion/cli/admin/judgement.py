@@ -25,7 +25,7 @@ _UNKNOWN_QUEUE = {
 
 
 def select_fields(judged: Judged, reader: Reader = "group") -> dict[str, Any]:
-    """The fields for JSON. Those that an older node lacks are unknown."""
+    """The fields for JSON. Those that no node has told are unknown, as with Apache Kafka."""
     fields = asdict(judged) if isinstance(judged, Totals) else judged
     unknown = _UNKNOWN if reader == "group" else _UNKNOWN_QUEUE | {"dead_share": None}
     return {name: fields.get(name, default) for name, default in unknown.items()}

@@ -40,7 +40,7 @@ def mute() -> None:
 def add(subject: Subject, name: str, for_s: float | None, bootstrap: str, timeout_s: float) -> None:
     """Mute NAME, in which * stands for any text. The cluster has no name."""
     print_target_cluster()
-    answer = _find_upgraded_node(bootstrap, timeout_s).post(
+    answer = AnyNode(bootstrap, timeout_s).post(
         "/api/mute/add", NewMute(subject, name, int(for_s * 1000) if for_s else None)
     )
     print_out(f"muted {_format_subject(subject, name)} for {format_duration(for_s) if for_s else 'good'}")
@@ -55,7 +55,7 @@ def add(subject: Subject, name: str, for_s: float | None, bootstrap: str, timeou
 def rm(subject: Subject, name: str, bootstrap: str, timeout_s: float) -> None:
     """End the mute of NAME."""
     print_target_cluster()
-    _find_upgraded_node(bootstrap, timeout_s).post("/api/mute/remove", Muted(subject, name))
+    AnyNode(bootstrap, timeout_s).post("/api/mute/remove", Muted(subject, name))
     print_out(f"unmuted {_format_subject(subject, name)}")
 
 
@@ -68,7 +68,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     from logeion.findings.finding import findings_from_json
 
     cluster = AnyNode(bootstrap, timeout_s)
-    mutes = cluster.get_from_upgraded_node("/api/mutes", dict[str, Any])
+    mutes = cluster.get_json("/api/mutes", dict[str, Any])
     hidden = cluster.get_json("/api/attention", dict[str, Any], muted="true", limit=1000)["rows"]
     if output == "json":
         print_json({"mutes": mutes["rows"], "findings": hidden})
@@ -80,12 +80,6 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     rows = [(row["subject"], row["name"] or None, format_end(row["until_ms"])) for row in mutes["rows"]]
     print_table(["subject", "name", "ends"], rows)
     print_findings(findings_from_json(hidden), head="MUTED")
-
-
-def _find_upgraded_node(bootstrap: str, timeout_s: float) -> AnyNode:
-    cluster = AnyNode(bootstrap, timeout_s)
-    cluster.get_from_upgraded_node("/api/mutes", dict[str, Any])
-    return cluster
 
 
 def _format_subject(subject: str, name: str) -> str:

@@ -32,7 +32,7 @@ def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     from logeion.cli.kit.steering import AnyNode
 
     run_with_cluster_client(bootstrap, timeout_s, lambda cluster: require_topic(cluster, name))
-    listed = AnyNode(bootstrap, timeout_s).get_from_upgraded_node("/api/topic/producers", ProducerList, name=name)
+    listed = AnyNode(bootstrap, timeout_s).get_json("/api/topic/producers", ProducerList, name=name)
     rows = [
         [
             escape_to_single_line(row.client_id) or None,

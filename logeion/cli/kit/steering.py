@@ -9,7 +9,7 @@ import msgspec
 
 from logeion.admin_api.steering import Fault, Order
 from logeion.cli.kit.admin_http import AdminNode, discover_admin_nodes
-from logeion.cli.kit.common import NOT_FOUND, CliError, confirm_or_abort, print_json, print_target_cluster
+from logeion.cli.kit.common import CliError, confirm_or_abort, print_json, print_target_cluster
 from logeion.cli.kit.terminal import escape_to_single_line, print_out
 
 # How long a node may take to show that it runs, before the next node is tried.
@@ -31,18 +31,6 @@ class AnyNode:
         """The answer to a question."""
         asked = f"{path}?{urlencode(query, errors='replace')}"
         return _decode_response(self._find_live_node().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
-
-    def get_from_upgraded_node[T](self, path: str, shape: type[T], **query: object) -> T:
-        """``get_json`` for a route that older releases lack. After the status 404 the next node is asked."""
-        self._find_live_node()
-        for _ in self._nodes[:]:
-            try:
-                return self.get_json(path, shape, **query)
-            except CliError as error:
-                if error.exit_code != NOT_FOUND:
-                    raise
-            self._nodes.append(self._nodes.pop(0))
-        raise CliError(f"no node that was reached answers {path}", "upgrade the nodes to this command's release")
 
     def post_fault_order(self, path: str, order: Order) -> Fault:
         """Have the order carried out. An order is never sent twice."""

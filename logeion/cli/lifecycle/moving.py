@@ -66,7 +66,7 @@ def drain_nodes(
             for node in seen.running_nodes.intersection(nodes):
                 await stop.check_by_dry_run(cluster, seen.nodes[node])
         for node in registered:
-            # An older release refuses the setting. A lost node must be replaced all the same.
+            # Apache Kafka refuses the setting for a lost node. It must be replaced all the same.
             with contextlib.suppress(
                 *(() if node in seen.running_nodes else (InvalidConfigError, InvalidRequestError))
             ):

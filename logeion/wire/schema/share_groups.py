@@ -103,7 +103,7 @@ class ShareRecordCounts(Struct):
     dead: Int64 = 0
     # Dead records whose dead letters are not written yet.
     archiving: Int64 = 0
-    # Offsets that were deleted undone. 0.3.0 lacks this field.
+    # Offsets that were deleted undone.
     deleted: Annotated[Int64, Tagged(0)] = -1
     # Waiting records that no worker gets until postponed ones are finished. 0.6.0 lacks this field.
     withheld: Annotated[Int64, Tagged(1)] = 0

@@ -13,7 +13,7 @@ from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine, Request, Settings
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
-from logeion.actors.metadata.image import BrokerChanged, MetadataImage, MetadataRecord, PartitionChanged
+from logeion.actors.metadata.image import BrokerChanged, LogEnd, MetadataImage, MetadataRecord, PartitionChanged
 
 BEAT_S = 0.1
 
@@ -126,6 +126,12 @@ class World:
     def up(self, node: int) -> None:
         assert isinstance(self.register(node), m.NodeRegistered)
         assert not self.beat(node).fenced
+
+    def report_log(self, node: int, end: int) -> None:
+        state, epoch = self.state(), self.epochs[node]
+        where = {"topic_id": state.topic_id, "partition": 0, "leader_epoch": state.leader_epoch}
+        report = m.LogReport(**where, broker_epoch=epoch, log=LogEnd(node, 0, 0, end))
+        self.ask(m.ReplicasDown(node=node, broker_epoch=epoch, replicas=[], logs=[report]))
 
     def tick(self) -> list[MetadataRecord]:
         return self.record(self.machine.tick(self.now))

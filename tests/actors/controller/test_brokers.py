@@ -134,7 +134,7 @@ def test_a_boot_that_is_not_known_is_not_held_against_a_node() -> None:
     assert world.state().leader == 1 and not world.state().recovering
 
 
-def test_a_cluster_killed_as_a_whole_elects_whoever_is_left(world: World) -> None:
+def test_a_cluster_killed_as_a_whole_elects_the_longest_log_of_its_last_isr(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     for node in (2, 1, 3):
         world.register(node)
@@ -142,9 +142,11 @@ def test_a_cluster_killed_as_a_whole_elects_whoever_is_left(world: World) -> Non
     world.beat(2)
     assert world.state().leader == -1
     world.beat(3)
-    assert world.shown() == (3, [3], [1])
     world.beat(1)
-    assert world.state().leader == 3
+    assert world.state().leader == -1
+    world.report_log(1, 9)
+    world.report_log(3, 10)
+    assert world.shown() == (3, [3], [1])
 
 
 # Fencing

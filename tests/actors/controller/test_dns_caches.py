@@ -58,6 +58,8 @@ def test_among_restarted_nodes_the_earliest_takes_over(world: World) -> None:
     restart(world, 3)
     restart(world, 1)
     world.machine.begin_leading(world.now)
+    for node in ALL:
+        world.beat(node)
     restart(world, 2)
     assert world.state().leader == 3
 

@@ -43,8 +43,11 @@ def test_who_left_the_isr_while_it_was_large_enough_does_not_lead(world: World) 
     world.kill(2)
     assert world.shown() == (-1, [], [1, 2])
     world.up(3)
-    assert world.state().leader == -1
     world.up(1)
+    world.up(2)
+    assert world.state().leader == -1
+    for node, end in ((3, 20), (1, 10), (2, 10)):
+        world.report_log(node, end)
     assert world.shown() == (1, [1], [2])
 
 

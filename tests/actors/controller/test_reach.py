@@ -8,7 +8,6 @@ from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine, Settings
 from logeion.actors.controller.reach import COMPARE_S, PROBED_S, should_quorum_leader_resign
 from logeion.actors.metadata.features import OFFERED
-from logeion.actors.metadata.image import LogEnd
 from logeion.actors.metadata.reach import failing_links
 from logeion.wire.errors import BrokerNotAvailableError, PreferredLeaderNotAvailableError
 from tests.actors.controller.controller_world import World
@@ -46,12 +45,6 @@ class Probing(World):
 
     def resigns(self, node: int) -> bool:
         return should_quorum_leader_resign(self.image, node, [1, 2, 3], self.machine.handovers)
-
-    def report_log(self, node: int, end: int) -> None:
-        state, epoch = self.state(), self.epochs[node]
-        where = {"topic_id": state.topic_id, "partition": 0, "leader_epoch": state.leader_epoch}
-        report = m.LogReport(**where, broker_epoch=epoch, log=LogEnd(node, 0, 0, end))
-        self.ask(m.ReplicasDown(node=node, broker_epoch=epoch, replicas=[], logs=[report]))
 
 
 @pytest.mark.parametrize(("replicas", "min_isr"), [([3, 1, 2], 1), ([3, 1, 2], 3), ([3, 1], 1), ([3, 1], 2)])

@@ -80,7 +80,6 @@ def test_each_epoch_of_the_consumer_protocol_has_a_cause() -> None:
     group.wait(11)
     group.ask(beat("b", epoch, client_id="b", subscribed_topics=["t", "u"]))
     group.take(group.machine.on_topics_changed({"t": (TOPIC_ID, 8)}, group.now()))
-    group.machine.migrates = True
     classic = group.answers[group.join()].member_id
     group.send(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=classic)]))
     group.ask(beat("d", 0, client_id="d"))

@@ -550,8 +550,6 @@ def test_a_group_changes_its_protocol_when_it_is_empty_and_its_generations_go_on
     group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=member)]))
     before = group.generation
     assert group.ask(beat("b", 0)).member_epoch == before + 1
-    refused = group.answers[group.join()].code
-    assert refused == errors.InconsistentGroupProtocolError.code
     group.ask(beat("b", -1))
     assert group.answers[group.join()].generation > before + 1
     assert group.reborn().ask(m.DescribeGroup(group="g")).state in ("CompletingRebalance", "PreparingRebalance")

@@ -24,7 +24,6 @@ class Group(Driver):
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
-        self.machine.migrates = True
 
     def protocols(self, owned: list[int] | None = None) -> list[m.GroupProtocol]:
         held = tuple(TopicPartition("t", number) for number in owned or [])
@@ -167,15 +166,6 @@ def test_a_group_of_another_kind_of_client_or_assignor_stays_classic() -> None:
     assert group.ask(beat("new", 0)).code == errors.GroupIdNotFoundError.code
     assert isinstance(group.machine.membership, ClassicGroup)
     assert group.beats(joined.member_id, joined.generation) == 0
-
-
-def test_the_protocol_stays_while_a_node_of_an_older_release_may_coordinate() -> None:
-    group = Group()
-    group.machine.migrates = False
-    old, generation = group.classic()
-    refused = group.ask(beat("new", 0))
-    assert refused.code == errors.GroupIdNotFoundError.code and "older release" in refused.reason
-    assert group.beats(old, generation) == 0
 
 
 def test_a_coordinator_that_dies_on_the_way_knows_both_kinds_of_members() -> None:

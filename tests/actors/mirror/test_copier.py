@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 import tracemalloc
+from functools import partial
 
 import pytest
 
@@ -62,9 +63,18 @@ class Sides:
     @contextlib.asynccontextmanager
     async def copying(self, bytes_per_s=None):
         source, target = map(Cluster, self.addresses)
-        copier = Copier(source, target, mirror=RESTORE, node=1, created_ms=0, now_ms=lambda: 0)
         topic_id = (await self.target.topic(TOPIC)).topic_id
-        copier.assign(Assigned(TOPIC, topic_id, index, self.source_id) for index in range(self.partitions))
+        assigned = [Assigned(TOPIC, topic_id, index, self.source_id) for index in range(self.partitions)]
+
+        def store():
+            """As the metadata log does."""
+            for record in (record for record in copier.unsaved_states() if record.progress):
+                assigned[record.partition] = assigned[record.partition]._replace(stored=record.progress)
+                copier.assign(assigned)
+
+        on_news = partial(asyncio.get_running_loop().call_soon, store)
+        copier = Copier(source, target, mirror=RESTORE, node=1, created_ms=0, now_ms=lambda: 0, on_news=on_news)
+        copier.assign(assigned)
         copier.bytes_per_s = bytes_per_s
         try:
             async with asyncio.TaskGroup() as group:

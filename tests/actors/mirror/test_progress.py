@@ -17,7 +17,7 @@ def store(pair):
 
 def caught_up(retention_ms=None, **changes):
     pair = Pair(batch(0, 9), retention_ms=retention_ms)
-    pair.assigned = pair.assigned._replace(stored=CopyProgress(), **changes)
+    pair.assigned = pair.assigned._replace(**changes)
     pair.restart()
     assert pair.run() == (mirrors.COPYING, 0, 10)
     return pair

@@ -375,7 +375,7 @@ def test_after_a_planned_move_the_leader_lets_each_follower_go_once_it_has_the_w
 
 
 def test_a_handover_does_not_wait_for_a_follower_that_has_left() -> None:
-    """A follower of 0.5.0 leaves as soon as it hears of the move, which may be before the leader does."""
+    """A follower may fail before the leader hears of the move."""
     machine = leader()
     follow(machine, 2, 3)
     append(machine, 1.0, mail("a"))

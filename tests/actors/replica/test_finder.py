@@ -15,7 +15,7 @@ import pytest
 from logeion.actors.lanes import lookups
 from logeion.actors.lanes.bind import bind
 from logeion.actors.lanes.cluster_port import HostPort
-from logeion.actors.lanes.lane import Lane, LaneTimeout, socket_path
+from logeion.actors.lanes.lane import Lane, LaneError, LaneTimeout, socket_path
 from logeion.actors.messages import LEADERS, LeadersFound, Ping, Pong, WantedLeader
 from logeion.actors.replica import finder
 from logeion.actors.runtime.system import System
@@ -111,15 +111,6 @@ async def test_a_connection_that_has_ended_is_made_again(world: World) -> None:
         assert await (await hosts.follow(0)).request(Ping(), timeout_s=5) == Pong()
 
 
-@run_by(run)
-async def test_the_leaders_of_the_first_release_are_dialled_by_their_names(world: World) -> None:
-    with two_hosts(world) as hosts:
-        hosts.node.close()
-        hosts.lead(0, 1)
-        await asyncio.gather(hosts.follow(0), hosts.follow(1))
-        assert hosts.dialled == [LEADERS, "partition-t-0", "partition-t-1"]
-
-
 def test_a_dead_host_is_dialled_for_all_followers_together_until_their_time_is_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,5 +122,15 @@ def test_a_dead_host_is_dialled_for_all_followers_together_until_their_time_is_o
             errors = await asyncio.gather(*map(hosts.follow, range(100)), return_exceptions=True)
             assert {type(error) for error in errors} == {LaneTimeout}
             assert set(hosts.dialled) == {LEADERS} and len(hosts.dialled) < 30
+
+    run(tmp_path, body)
+
+
+def test_a_host_that_refuses_the_question_fails_its_followers_with_the_cause(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        with two_hosts(world) as hosts:
+            hosts.node.close()
+            with pytest.raises(LaneError, match=f"no {LEADERS} here"):
+                await hosts.follow(0)
 
     run(tmp_path, body)

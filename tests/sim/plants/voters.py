@@ -131,18 +131,6 @@ def reads_by_lease(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(raft_leader, "reads_confirmed_until", raft_leader.lease_until)
 
 
-def older_lease_ignored(patch: pytest.MonkeyPatch) -> None:
-    """A verdict also cuts short the lease of an older release."""
-    honest = election.on_leader_gone
-
-    def miss_leader(voter: Any, message: Any, now: float) -> None:
-        if voter.leader == message.voter != voter.me:
-            voter.role.leader_confirms_reads = True
-        honest(voter, message, now)
-
-    patch.setattr(election, "on_leader_gone", miss_leader)
-
-
 def resigns_but_leads(patch: pytest.MonkeyPatch) -> None:
     """A leader that has resigned goes on."""
     honest = raft_leader.resign

@@ -101,7 +101,7 @@ class Node:
             verdicts = assess_queue_progress(self._image, offsets, group)
             return verdicts, find_queue_problems(NAME, verdicts, described=False)
         verdicts = assess_group_progress(self._image, offsets, group)
-        return verdicts, find_group_problems(NAME, verdicts, group.absent_ms, described=False)
+        return verdicts, find_group_problems(NAME, verdicts, described=False)
 
     def _read_group(self, name: str) -> Steps[m.GroupPositions]:
         yield None

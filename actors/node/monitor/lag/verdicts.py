@@ -87,7 +87,7 @@ def assess_group_progress(image: MetadataImage, offsets: Offsets, group: GroupPo
 def _is_awaited(key: Key, history: History, group: GroupPositions) -> bool:
     """Whether a partition counts without a commit and a member: its members have failed, or it was quiet so far."""
     has_begun = history.began is not None and key[0] in group.topics
-    return has_begun or history.find_activity() in ("failing", "left_stuck", "standing")
+    return has_begun or history.activity in ("failing", "left_stuck", "standing")
 
 
 def assess_queue_progress(image: MetadataImage, offsets: Offsets, queue: GroupPositions) -> list[Verdict]:

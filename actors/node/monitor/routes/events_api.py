@@ -53,6 +53,6 @@ async def list_events(monitor: Monitor, rights: Permissions, wanted: m.ListEvent
         events = list(
             filter(None, await map_in_time_slices(lambda event: redact_event_for_user(rights, event), events))
         )
-    # An older node ignores ``group``. And a match in a hidden part of the text would give that part away.
+    # A match in a hidden part of the text would give that part away.
     events = [event for event in events if matches_query(event, question)]
     return events[-wanted.limit :], [node for node in others if answers[node] is None]

@@ -173,7 +173,6 @@ class GroupsApi:
             listed = await ask(*index, m.ListPositions(only=name), m.PositionsListed, INDEX_S)
         except LaneError as error:
             raise HttpError(503, f"the group cannot be read now: {error}") from error
-        # The index of an older release ignores ``only``, and lists no members.
         group = next((group for group in listed.groups if group.group == name), m.GroupPositions(name, 0, {}))
         group = self._monitor.offsets.memory.restore_losses(group, state, self._monitor.peers.system.now_ms())
         topics: dict[str, list[tuple[int, int]]] = {}
@@ -199,7 +198,7 @@ class GroupsApi:
         verdicts, hidden, members_hidden = redact_verdicts_for_user(
             assess_group_progress(image, offsets, group), rights
         )
-        judged = find_group_problems(query.name, verdicts, group.absent_ms, described=True)
+        judged = find_group_problems(query.name, verdicts, described=True)
         listed = await self._describe(call, query.name, judged)
         ends = [row.end for row in verdicts]
         owned = Counter(row.member.id for row in verdicts if row.member)

@@ -33,13 +33,12 @@ class ProducersApi:
         self._users.require_permission(call, DESCRIBE, TOPIC, name)
         self._users.require_permission(call, DESCRIBE, CLUSTER)
         topic = require_topic(self._monitor.node_state.image, name)
-        # An older node closes its lane at an unknown message. With ``clients`` it answers this one, and opens no logs.
         question = m.DescribeLogs(clients=True, producers_of=topic.topic_id)
         answers = await self._monitor.offsets.query_nodes(question, LOGS_S)
         return merge_producer_lists([_producers_from_response(node, answer) for node, answer in answers.items()])
 
 
 def _producers_from_response(node: int, answer: m.LogsDescribed | None) -> ProducerList:
-    if answer is None:
+    if answer is None or answer.producers is None:
         return ProducerList(problems=[f"node {node} does not answer"])
-    return answer.producers or ProducerList(problems=[f"node {node} runs an older release"])
+    return answer.producers

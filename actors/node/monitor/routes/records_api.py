@@ -214,13 +214,8 @@ class RecordsApi:
                 return number, silent[leader]
             try:
                 answer = await ask_leader(leader, wanted, time_ms)
-                if wanted.field and answer.found.records and not answer.found.by_field:
-                    return number, f"node {leader} runs an older release, which cannot filter by a field"
-                needs_selection = wanted.committed or wanted.key is not None or wanted.until_ms is not None
-                if needs_selection and answer.found.records and not answer.found.by_selection:
-                    return number, f"node {leader} runs an older release, which lacks one of these filters"
                 if wanted.committed and answer.open_from is None:
-                    # An older release shows an open transaction only by its two ends. It may have grown meanwhile, so
+                    # A node of 0.6.0 shows an open transaction only by its two ends. It may have grown meanwhile, so
                     # the stable end is asked for last.
                     end = (await ask_leader(leader, Search(partition=number, high=0), None)).end
                     stable = (await ask_leader(leader, Search(partition=number, high=0, committed=True), None)).end
@@ -282,8 +277,6 @@ def _list_gaps(wanted: Selection, found: Found, *, alone: bool, decodes: bool) -
     if found.too_large:
         cure = "use `logeion consume`" if alone else "choose this partition"
         yield f"some records are too large to be decoded for the search; {cure}"
-    if found.searched and wanted.contains and not found.by_text:
-        yield "its leader runs an older release, which searches only raw bytes"
     if found.searched and decodes and wanted.key is not None and not found.by_decoded_key:
         yield "its leader runs an older release, which finds no key with a schema"
 
