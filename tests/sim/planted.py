@@ -208,7 +208,7 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(voters.resigns_but_leads, "still has its lease", RAFT),
         Plant(voters.lease_without_majority, "still has its lease", RAFT),
     ],
-    raft.test_a_false_verdict_cuts_short_only_the_lease_of_a_leader_that_confirms_its_reads: [
+    raft.test_a_false_verdict_cuts_a_lease_short_and_no_read_relies_on_it: [
         Plant(voters.reads_by_lease, "confirms reads in term", RAFT),
     ],
     raft.test_a_late_copy_of_an_append_takes_nothing_back: [

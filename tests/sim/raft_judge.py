@@ -134,7 +134,7 @@ class Judge:
         """Only a verdict may cut a lease short, and the old leader must confirm no read that came afterwards."""
         raft = old.raft
         assert raft is not None and isinstance(raft.role, Leader)
-        if raft.term not in self.given_up or old.number in self.world.older:
+        if raft.term not in self.given_up:
             raise Violated(f"{old.number} still has its lease of term {raft.term}, yet another voter leads")
         if raft.term not in self.replaced_within_lease:
             self.excuses["leader replaced within its lease: it was taken for killed"] += 1

@@ -114,7 +114,7 @@ def test_the_lease_of_a_leader_that_resigns_or_hangs_is_over_before_the_next_one
     stage.wait(lambda: stage.judge.last_term > stage.leader.raft.term)
 
 
-def test_a_false_verdict_cuts_short_only_the_lease_of_a_leader_that_confirms_its_reads() -> None:
+def test_a_false_verdict_cuts_a_lease_short_and_no_read_relies_on_it() -> None:
     for is_older in (False, True):
         stage = RaftStage()
         stage.older = set(stage.voters) if is_older else set()
