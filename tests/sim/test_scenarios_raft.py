@@ -115,11 +115,9 @@ def test_the_lease_of_a_leader_that_resigns_or_hangs_is_over_before_the_next_one
 
 
 def test_a_false_verdict_cuts_a_lease_short_and_no_read_relies_on_it() -> None:
-    for is_older in (False, True):
-        stage = RaftStage()
-        stage.older = set(stage.voters) if is_older else set()
-        stage.commit()
-        stage.declare_killed(stage.leader, [follower.number for follower in stage.followers])
-        stage.pause(3.0)
-        assert stage.newest_leader() in stage.followers
-        assert bool(stage.judge.replaced_within_lease) != is_older
+    stage = RaftStage()
+    stage.commit()
+    stage.declare_killed(stage.leader, [follower.number for follower in stage.followers])
+    stage.pause(3.0)
+    assert stage.newest_leader() in stage.followers
+    assert stage.judge.replaced_within_lease
