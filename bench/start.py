@@ -30,10 +30,8 @@ def measure(system: str, _round: int) -> Figures:
 
 
 def main() -> None:
-    options, origin = (
-        parser_for(__doc__, "plain-ack", "logeion-ack", "kafka", "kafka-sync").parse_args(),
-        results.begin(),
-    )
+    parser = parser_for(__doc__, "plain-ack", "logeion-ack", "kafka", "kafka-sync")
+    options, origin = parser.parse_args(), results.begin()
     finish("start", origin, options, in_turn(options.systems, options.rounds, measure))
 
 

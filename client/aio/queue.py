@@ -20,6 +20,7 @@ from ..forks import warn_close_after_fork
 from ..handlers.checks import check_handler, check_handler_result
 from ..handlers.context import HandlerContexts
 from ..handlers.django_connections import AsyncDjangoScope
+from ..handlers.failure_log import FailureLog
 from ..letters.reasons import acknowledgement_reason
 from ..letters.writer import LetterWriter
 from ..net.cluster import Cluster
@@ -140,7 +141,7 @@ class Queue[K, V]:
             with log_failed_jobs(self._group, asyncio.get_running_loop()) as failures:
                 async with stop_task_on_sigterm(self.stop, cancel_jobs), asyncio.TaskGroup() as tasks:
                     contexts = HandlerContexts(for_threads=False)  # from the context of this block
-                    while (job := await self.next_readable()) is not None:
+                    while (job := await self.next_readable(failures)) is not None:
                         running.add(tasks.create_task(handle_job(job), context=contexts.make_context()))
         except ExceptionGroup as group:
             first = group.exceptions[0]
@@ -149,11 +150,11 @@ class Queue[K, V]:
             await django.close()
         self.failed_jobs.raise_first_error()
 
-    async def next_readable(self) -> Job[K, V] | None:
+    async def next_readable(self, failures: FailureLog) -> Job[K, V] | None:
         """Internal: like ``poll(None)``, but the errors of single jobs are only logged."""
         while not self.stopped:
             try:
-                return await self._poll_job(None, logs=True)
+                return await self._poll_job(None, failures)
             except LockLostError:
                 continue  # the worker has logged it
         return None
@@ -167,9 +168,9 @@ class Queue[K, V]:
         """
         if self._home.run is None:
             self._sends.enter()
-        return await self._poll_job(timeout, logs=False)
+        return await self._poll_job(timeout)
 
-    async def _poll_job(self, timeout: float | None, *, logs: bool) -> Job[K, V] | None:
+    async def _poll_job(self, timeout: float | None, failures: FailureLog | None = None) -> Job[K, V] | None:
         self._start()
         until = None if timeout is None else clock.now() + timeout
         while (lock := await self._next_job_lock(until)) is not None:
@@ -183,9 +184,9 @@ class Queue[K, V]:
             except BaseException as error:
                 self._worker.end_job(lock, ACK_RELEASE, acknowledgement_reason(error))
                 # A class's own validator may raise anything for a bad record.
-                if not logs or not isinstance(error, Exception):
+                if failures is None or not isinstance(error, Exception):
                     raise
-                log.exception("queue %r: %s cannot be read, and is released", self._group, lock)
+                failures.add(f"queue {self._group!r}: {lock} cannot be read in attempt {lock.delivery_count}", error)
                 self.failed_jobs.add((*lock.source.tp, lock.first), error)
                 continue
             if job is not None:

@@ -96,7 +96,7 @@ class Queue[K, V]:
         django.release_connections()
         with stop_on_sigterm(self.stop), log_failed_jobs(self._group, self._background.loop) as failures:
             while (
-                job := self._take_job_in_burst() or self._background.run_and_wait(self._core.next_readable())
+                job := self._take_job_in_burst() or self._background.run_and_wait(self._core.next_readable(failures))
             ) is not None:
                 with guard_job_attempt(self._group, job, django, failures, self._core.failed_jobs):
                     check_handler_result(handler(job))

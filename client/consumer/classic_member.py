@@ -30,8 +30,11 @@ from .assignors import decode_assignment
 from .classic_membership import ClassicMembership
 from .consumer import Consumer
 from .life import Event
-from .member import Member
+from .member import Member, log
 from .tasks import await_shielded
+
+# A first join that takes longer is explained in the log.
+SLOW_JOIN_S = 10.0
 
 JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP, DESCRIBE_GROUPS = 11, 12, 13, 14, 15
 
@@ -46,6 +49,7 @@ class ClassicMember(Member):
     ) -> None:
         super().__init__(cluster, membership, consumer, heartbeat_s=heartbeat_s, **options)
         self._counts: dict[str, int] = {}
+        self._explains_slow_join = True
         self._news = False
         self._is_second_join_due = False  # the last assignment has taken partitions that this member had claimed
         self._may_inherit = membership.instance_id is not None
@@ -144,16 +148,30 @@ class ClassicMember(Member):
         for topic in member.topics:
             await self._fetch_partition_count(topic, fresh=False)
         while True:
-            answer = cast(
-                JoinGroupResponse, await self._call_coordinator(JOIN_GROUP, member.build_join_request(), limit_s)
-            )
+            timer = clock.call_later(SLOW_JOIN_S, self._explain_slow_first_join)
+            try:
+                joined = await self._call_coordinator(JOIN_GROUP, member.build_join_request(), limit_s)
+            finally:
+                timer.cancel()
+            answer = cast(JoinGroupResponse, joined)
             if member.on_join_response(answer):
                 break
+        self._explains_slow_join = False
         counts = {topic: await self._fetch_partition_count(topic) for topic in sorted(member.topics_to_assign(answer))}
         self._counts, began = counts, clock.now()
         synced = await self._call_coordinator(SYNC_GROUP, member.build_sync_request(answer, counts), limit_s)
         self._is_second_join_due = member.on_sync_response(cast(SyncGroupResponse, synced)).again
         self._on_session_renewed(max(began, self._heard_at))
+
+    def _explain_slow_first_join(self) -> None:
+        """A program that was restarted after a crash would otherwise seem to hang."""
+        if self._explains_slow_join and self._coordinator is not None:
+            self._explains_slow_join = False
+            log.warning(
+                "a new member of group %r has waited %g s for the other members. One that was killed holds the group "
+                "up until its session ends, by default 45 s after its death",
+                *(self._membership.group, SLOW_JOIN_S),
+            )
 
     async def _heartbeat_until_rejoin(self) -> None:
         """Sends heartbeats and commits until the member must join again. Raises the errors of both."""

@@ -27,6 +27,8 @@ log: logging.Logger = logging.getLogger("logeion.client")
 def describe_error(error: BaseException) -> str:
     """The error's class and the start of its text, in one line."""
     text = traceback.format_exception_only(error)[0].strip()  # it survives a ``__str__`` that raises
+    if isinstance(error, DecodeError):  # its hint is for a loop that the error has ended
+        text = f"{type(error).__name__}: {error.message}"
     return repr(remove_address_secrets(text)[:TEXT_MAX])[1:-1]
 
 
@@ -51,10 +53,13 @@ def _find_kinds(error: BaseException) -> tuple[set[int], list[BaseException]]:
 
 
 class FailureLog:
-    """``what`` names the failures in the count, such as "calls of the handler have failed"."""
+    """``what`` names the failures in the count, such as "calls of the handler have failed".
 
-    def __init__(self, level: int, what: str) -> None:
-        self._level, self._what = level, what
+    ``advice`` is logged once, after the first failure.
+    """
+
+    def __init__(self, level: int, what: str, advice: str = "") -> None:
+        self._level, self._what, self._advice = level, what, advice
         self._traced: dict[int, float] = {}  # by kind of error, the oldest first
         self._period_began = -math.inf
         self._logged = self._left_out = 0
@@ -82,6 +87,9 @@ class FailureLog:
         for member in members:
             if self._admit_new_kinds(_find_kinds(member)[0], now):
                 self._log_entry(f"{text}, also by", member, is_new=True)
+        if self._advice:
+            log.warning("%s", self._advice)
+            self._advice = ""
 
     def _admit_new_kinds(self, kinds: set[int], now: float) -> bool:
         """Whether one of these kinds is new, and the period has room for its traceback. Then they count as traced."""

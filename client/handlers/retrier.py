@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from logeion.wire.errors import LogeionError
+from logeion.wire.letter_topics import default_dead_letter_topic
 
 from .. import clock, telemetry
 from ..consumer.look_ahead import Dead, LookAhead
@@ -58,6 +60,15 @@ class Safety(NamedTuple):
     topic: str  # of the dead letters
     letters: Letters
 
+    def format_advice(self) -> str:
+        """The commands for the group's dead letters."""
+        is_usual = self.topic == default_dead_letter_topic(self.group)
+        name = shlex.join([self.group, *([] if is_usual else ["--from", self.topic])])
+        return (
+            f"`logeion group letters {name}` lists the letters of topic {self.topic!r}, "
+            f"and `logeion group redrive {name}` sends their records again"
+        )
+
 
 class Retrier:
     """``on_change`` is called when a record may begin or a window has room. ``on_error`` gets what must end ``run``."""
@@ -80,7 +91,7 @@ class Retrier:
         self._timer: clock.Timer | None = None
         self._storing: dict[Entry, asyncio.Task[None]] = {}
         self._failures = FailureLog(logging.WARNING, "calls of the handler have failed")
-        self._given_up = FailureLog(logging.ERROR, "records have become dead letters")
+        self._given_up = FailureLog(logging.ERROR, "records have become dead letters", safety.format_advice())
         self._unstored = FailureLog(logging.ERROR, "tries to store a dead letter have failed")
         self._last_error = ""
         self._outage_s = 0.0

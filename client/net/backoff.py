@@ -36,7 +36,7 @@ class Backoff:
     def __init__(self, chance: Callable[[], float] = random.random) -> None:
         self._chance = chance
         self._failures: dict[Address, _Failure] = {}
-        self._has_reached = False
+        self._reached: set[Address] = set()
 
     def seconds_until_retry(self, address: Address, now: float) -> float:
         """How many seconds to wait before connecting to this address."""
@@ -47,6 +47,10 @@ class Backoff:
         """The error of the last attempt; None if it succeeded, or there was none."""
         known = self._failures.get(address)
         return None if known is None else known.error
+
+    def has_reached(self, address: Address) -> bool:
+        """Whether a broker has answered at this address before."""
+        return address in self._reached
 
     def on_connect_failed(self, address: Address, now: float, error: ConnectError) -> None:
         """Notes that this address could not be reached. Parallel attempts count as one."""
@@ -65,7 +69,7 @@ class Backoff:
         None for a client that has never reached a broker, because its first call raises the error.
         """
         known = self._failures[address]
-        if not self._has_reached or known.at - known.since < WARN_AFTER_S:
+        if not self._reached or known.at - known.since < WARN_AFTER_S:
             return None
         if known.error.cause in known.warned_causes or len(known.warned_causes) >= CAUSES_MAX:
             return None
@@ -74,7 +78,7 @@ class Backoff:
 
     def on_connected(self, address: Address) -> None:
         """Notes that a broker answers at this address."""
-        self._has_reached = True
+        self._reached.add(address)
         self._failures.pop(address, None)
 
 

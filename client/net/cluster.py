@@ -22,7 +22,7 @@ from ..security import PLAINTEXT, Security
 from ..settings import ClientSettings, to_cluster_arguments
 from .addresses import Address, parse_bootstrap
 from .backoff import Backoff
-from .connection import Connection
+from .connection import BROKER_IS_GONE, Connection
 from .metadata import Metadata, TopicInfo
 from .retries import backoff_s, retry_advice
 
@@ -408,6 +408,8 @@ class Cluster:
                 security=self.security,
             )
         except ConnectError as error:
+            if isinstance(error.__cause__, ConnectionRefusedError) and self._backoff.has_reached(address):
+                error.hint = BROKER_IS_GONE
             self._backoff.on_connect_failed(address, clock.now(), _with_address_origin(error, learned_from))
             if lasting := self._backoff.pop_outage_warning(address):
                 log.warning("%s", lasting)

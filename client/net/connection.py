@@ -583,8 +583,9 @@ def _format_os_error(cause: OSError) -> str:
     return os.strerror(cause.errno)  # asyncio's own words repeat the address
 
 
-START_A_BROKER = "start a broker with `logeion up`, or name a running broker with -b HOST:PORT"
+START_A_BROKER = "start a broker with `logeion up`, or pass the address of a running one"
 CHECK_THE_BROKER = "check that the broker runs and can be reached; name several brokers, so that one may be down"
+BROKER_IS_GONE = "this broker has answered before, so check that it still runs"
 
 
 def _connect_failure_hint(cause: OSError, address: Address, learned_from: str) -> str:

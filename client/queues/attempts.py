@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import shlex
 from collections.abc import Iterator
 from typing import Any
 
@@ -22,7 +23,12 @@ COUNT_CHECK_S = 2.0
 @contextlib.contextmanager
 def log_failed_jobs(group: str, loop: asyncio.AbstractEventLoop) -> Iterator[FailureLog]:
     """The log for one call of ``run``. A timer on the queue's ``loop`` logs the count, also if no more jobs fail."""
-    failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed")
+    name = shlex.quote(group)
+    advice = (
+        f"queue {group!r} retries a job until its attempts run out, on Logeion by default 60 in five to eight hours. "
+        f"`logeion queue config {name}` shows the limit, and `logeion queue letters {name}` the jobs that were given up"
+    )
+    failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed", advice)
     is_running = True
 
     def log_count_if_due() -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -24,6 +26,7 @@ from logeion.wire import apis
 from logeion.wire.letter_topics import TAKES_LETTERS, default_dead_letter_topic
 from tests.client.brokers import some_broker
 from tests.client.queues import COPY, LOCK, PATIENCE_S, jobs, lags, next_job, records, wait_until_finished
+from tests.harness.command import run_logeion
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
@@ -272,8 +275,21 @@ def test_run_survives_jobs_that_raise_or_cannot_be_decoded(client, bootstrap, bl
         asyncio.run(main())
     assert sorted(done) == [1, 2]
     assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == {b"[0]", b"junk", b"[-1]"}
-    assert sum("ZeroDivisionError" in message for message in caplog.messages) == 5
-    assert caplog.text.count("cannot be read") == 10
+    # Of the 15 failures, ten get a line. A kind that is new gets one too, and a count stands for the others.
+    entries = [message for message in caplog.messages if message.startswith(f"queue {name!r}: ")]
+    (count,) = (int(message.split()[0]) for message in caplog.messages if " more jobs of queue " in message)
+    assert len(entries) + count == 15 and len(entries) <= 12
+    assert all(any(text in entry for entry in entries) for text in ("ZeroDivisionError", "cannot be read in attempt 1"))
+    assert "on_decode_error" not in caplog.text and caplog.text.count(f"`logeion queue letters {name}`") == 1
+
+
+def test_the_commands_say_that_a_failing_job_waits_for_its_retry(client, bootstrap):
+    name = jobs(client, [b"a"], {RETRY_DELAY: "600000"})
+    with client.queue(name, group=name) as queue:
+        next_job(queue).release("not now")
+    for command in (["describe", name], ["ls"]):
+        show = partial(run_logeion, "queue", *command, "-b", bootstrap)
+        until(lambda show=show: re.search(rf"{name} .* waits to retry", show().stdout), PATIENCE_S)
 
 
 def test_run_accepts_no_job_whose_handler_has_not_run(client: logeion.Client, bootstrap: str) -> None:

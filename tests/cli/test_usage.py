@@ -170,7 +170,7 @@ def test_a_broker_that_is_not_there_is_5(capsys: pytest.CaptureFixture[str]) -> 
     assert code == 5
     assert err.splitlines() == [
         "error: cannot connect to 127.0.0.1:1 (known from bootstrap): Connection refused",
-        "try: start a broker with `logeion up`, or name a running broker with -b HOST:PORT",
+        "try: start a broker with `logeion up`, or pass the address of a running one with -b HOST:PORT",
     ]
 
 

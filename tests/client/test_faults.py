@@ -212,6 +212,17 @@ def test_nobody_at_the_address_no_such_name_and_no_kafka_there() -> None:
     four(other.value, address, "bootstrap", "no broker answers there", "Kafka listener without TLS")
 
 
+def test_a_broker_that_has_died_is_not_blamed_on_its_advertised_address(tmp_path) -> None:
+    with running_broker(tmp_path) as broker, logeion.connect(broker.bootstrap) as client:
+        producer = client.producer(delivery_timeout_ms=3000)
+        client.producer().send("orders", b"a").result()
+        broker.stop()
+        with pytest.raises(logeion.DeadlineError) as late:
+            producer.send("orders", b"b").result()
+    assert "check that it still runs" in str(late.value)
+    assert "--advertise" not in str(late.value) and "-b" not in str(late.value)
+
+
 def test_logeion_up_is_no_advice_for_another_host() -> None:
     assert _connect_failure_hint(ConnectionRefusedError(), Address("10.0.0.1", 9093), "bootstrap") == CHECK_THE_BROKER
 

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import logeion
+from logeion.client.consumer import classic_member
 from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer
 from tests.harness.polling import until
 from tests.harness.served import check_out
@@ -142,6 +143,17 @@ def test_slow_handlers_at_a_join_stop_only_the_partitions_that_move(group, caplo
     slow.set()
     group.wait_until_shared(members)
     assert len(group.revoked) == 2 and group.count_repeats() == 0 and "hands out no records" not in caplog.text
+
+
+def test_a_member_that_waits_for_its_killed_predecessor_says_so_once(group, monkeypatch, caplog):
+    monkeypatch.setattr(classic_member, "SLOW_JOIN_S", 0.5)
+    program = (
+        f"import logeion, os; records = logeion.connect({group.bootstrap!r}).__enter__().consume({group.name!r}, "
+        f"group={group.name!r}, session_timeout_ms=6000); next(iter(records)); os.kill(os.getpid(), 9)"
+    )
+    assert subprocess.run([sys.executable, "-c", program], timeout=WAIT_S).returncode == -9
+    group.wait_until_shared([group.start_safe()])
+    assert caplog.text.count("One that was killed holds the group up") == 1
 
 
 def test_a_rolling_deploy_from_the_last_release_repeats_nothing(group, released_code):

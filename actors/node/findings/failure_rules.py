@@ -71,7 +71,7 @@ def report_failing_jobs(queue: str, entries: Sequence[m.QueueEntry], *, shows_er
     count = sum(entry.failing for entry in entries)
     error = next((format_error(*entry.reason) for entry in entries if entry.reason and shows_error), "")
     title = f"Queue {queue} has {'1 job that keeps' if count == 1 else f'{count:,} jobs that keep'} failing"
-    detail = "Each has failed several times, and is given up when its attempts run out."
+    detail = "Each has failed several times. It is given up when its attempts run out, by default after hours."
     level: Level = "error" if count >= MANY else "warning"
     command = build_command_args("queue describe", queue)
     return Finding("jobs_fail", level, queue, title, detail + format_last_error(error), command, "queue", count)

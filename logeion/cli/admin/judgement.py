@@ -42,6 +42,7 @@ def print_judged_table(
 
     def format_cells(judged: Judged) -> tuple[str | None, str]:
         fields = select_fields(judged, reader)
+        fields["delayed"] = None if isinstance(judged, Totals) else judged.get("delayed")
         return format_age(fields["lag_ms"]) if fields["lag_ms"] else None, format_labels(fields, reader)
 
     print_table([*columns, "age", last], [(*cells, *format_cells(judged)) for cells, judged in lines])

@@ -134,8 +134,11 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     counts the jobs that retention or a trim has deleted undone. A count that the broker does not report within a second
     is shown as unknown. Ages, states and findings need the admin HTTP.
     """
+    from msgspec.structs import replace
+
     from logeion.cli.admin.group_progress import NodeHistory, read_reader_attention
     from logeion.cli.admin.judgement import format_time_left, print_findings, print_judged_table, select_fields
+    from logeion.findings.finding import build_command_args
 
     async def fetch_queue_and_backlog(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
         return await _require_queue(admin, name), await admin.queue_backlog(name)
@@ -172,7 +175,10 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         f"{name}: {info.state}, {format_count(len(workers), 'worker')}, coordinated by node {info.coordinator}"
         + format_time_left(known)
     )
-    print_findings(*attention)
+    # The settings say when a failing job is given up, and where it goes.
+    settings = build_command_args("queue config", name)
+    findings = [replace(row, command=settings) if row.kind == "jobs_fail" else row for row in attention.findings]
+    print_findings(findings, attention.muted)
     lines = [(list(row.values()), fields) for row, fields in judged]
     print_judged_table(["topic", "partition", "start", *FIGURES], lines, "queue")
     if workers:

@@ -85,6 +85,7 @@ def hint_for_no_connection(otherwise: str) -> str:
     if profile.bootstrap:
         # A profile names an existing cluster. `logeion up` would start another one.
         otherwise = otherwise.replace(START_A_BROKER, CHECK_THE_BROKER)
+    otherwise = otherwise.replace(START_A_BROKER, f"{START_A_BROKER} with -b HOST:PORT")
     if _is_bootstrap_from(ParameterSource.ENVIRONMENT) and not profile.bootstrap:
         return f"{otherwise}; LOGEION_BOOTSTRAP in the environment names this address"
     if used and _is_bootstrap_from(ParameterSource.COMMANDLINE) and not profile.source:
