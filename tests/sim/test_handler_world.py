@@ -134,8 +134,8 @@ SUITS = {
     "a list is trusted after a reset": lambda world: "reset" in world.acts and world.hit_share < 1,
     "a list is trusted after a truncation": lambda world: "truncate while away" in world.acts and world.hit_share < 1,
 }
-# These take the longest search.
-RAREST = {"no share of keys is an outage", "a list is trusted after a truncation"}
+# This takes the longest search.
+RAREST = {"no share of keys is an outage"}
 
 
 @pytest.mark.second_tier
