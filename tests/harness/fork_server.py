@@ -203,18 +203,22 @@ def fork_and_report(test: socket.socket, received: Sequence[int]) -> NoReturn:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     with test.makefile() as lines:
         arguments, numbers, environment, directory, new_session = json.loads(lines.readline())
+    awaits_setup, is_set_up = os.pipe()
     if not (pid := os.fork()):
         test.close()
-        take_descriptors(received, numbers)
-        os.chdir(directory)
-        sys.path[0] = directory
         if new_session:
             os.setsid()
         signal.signal(signal.SIGINT, signal.default_int_handler)
+        os.close(awaits_setup)
+        os.close(is_set_up)
+        take_descriptors(received, numbers)
+        os.chdir(directory)
+        sys.path[0] = directory
         run_command(arguments, environment)
         sys.exit()
-    for descriptor in (0, 1, 2, *received):
+    for descriptor in (0, 1, 2, is_set_up, *received):
         os.close(descriptor)
+    os.read(awaits_setup, 1)  # the test may send a signal as soon as it has the pid
     with contextlib.suppress(OSError):  # the test has ended
         test.sendall(pid.to_bytes(4, signed=True))
         test.sendall(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]).to_bytes(4, signed=True))
