@@ -109,7 +109,8 @@ def test_the_page_of_kafka_pythons_names_lists_each_name_and_method() -> None:
     page = PAGES["python/kafka-python.md"]
     for module in ("logeion.compat.kafka", "logeion.compat.kafka.admin", "logeion.compat.kafka.errors"):
         loaded, text = importlib.import_module(module), sections(page).get(module, page)
-        classes = [name for name, thing in vars(loaded).items() if name[0] != "_" and inspect.isclass(thing)]
+        ours = inspect.getmembers(loaded, lambda thing: getattr(thing, "__module__", "").startswith("logeion"))
+        classes = [name for name, thing in ours if name[0] != "_" and inspect.isclass(thing)]
         names = [name for name in getattr(loaded, "__all__", classes) if not inspect.ismodule(getattr(loaded, name))]
         assert [name for name in names if f"`{name}`" not in text] == []
     for kind in (kafka.KafkaConsumer, kafka.KafkaProducer, kafka.KafkaAdminClient):
