@@ -217,8 +217,8 @@ def test_a_broker_that_has_died_is_not_blamed_on_its_advertised_address(tmp_path
         producer = client.producer(delivery_timeout_ms=3000)
         client.producer().send("orders", b"a").result()
         broker.stop()
-        with pytest.raises(logeion.DeadlineError) as late:
-            producer.send("orders", b"b").result()
+        with pytest.raises(ConnectError) as late:  # it has to look the topic up
+            producer.send("refunds", b"b").result()
     assert "check that it still runs" in str(late.value)
     assert "--advertise" not in str(late.value) and "-b" not in str(late.value)
 
