@@ -19,8 +19,11 @@ from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout
 from ..metadata.features import WAY_TO_UPGRADE, format_too_old
 
 ANSWER_S = 5.0
-# So many connections of one process must close at the question. A Controller that dies has at most two to another one.
+# So many questions to one process must end with a closed lane, each asked after the last closing. One kill or reset
+# closes several lanes at once.
 CLOSINGS = 3
+# A node that is refused is asked again after this time. Each question costs a node that is too old its connection.
+ASK_AGAIN_S = 10.0
 GIVEN_UP = "given up"
 
 _SINCE_PREVIOUS_RELEASE = m.ClientActed(kind="", user="", host="", client_id="", changes=[])
@@ -37,6 +40,7 @@ class _Process(msgspec.Struct):
     hello: m.Hello
     is_supported: bool = False
     closings: int = 0
+    asked_at: float = 0.0
 
 
 class Releases:
@@ -56,13 +60,16 @@ class Releases:
     def admit(self, lane: Lane, request: int, take: Callable[[], None]) -> None:
         """Call ``take`` for a message on this lane, in order, once its node is known to be new enough.
 
-        The request of a node that is too old is refused.
+        The request of a node that is too old is refused. That node is asked again now and then, because nobody dials
+        a node without a vote.
         """
         peer = lane.peer
         assert peer is not None
         process = self._find_process(peer)
         if process is not None and process.closings >= CLOSINGS:
             lane.reply(request, m.Refused(code=UnsupportedVersionError.code, reason=describe_refusal(peer.node)))
+            if peer.kind == "controller" and lane.loop.time() >= process.asked_at + ASK_AGAIN_S:
+                self._ask(lane, process, lambda is_supported: None)
         elif process is not None and peer.kind == "controller" and (not process.is_supported or lane in self._waiting):
             self._ask(lane, process, lambda is_supported: take() if is_supported else None)
         else:
@@ -105,16 +112,18 @@ class Releases:
             self._waiting[lane].append(then)
         else:
             self._waiting[lane] = [then]
-            lane.call(_SINCE_PREVIOUS_RELEASE, on_reply=partial(self._on_reply, lane, process), timeout_s=ANSWER_S)
+            process.asked_at = lane.loop.time()
+            on_reply = partial(self._on_reply, lane, process, process.closings)
+            lane.call(_SINCE_PREVIOUS_RELEASE, on_reply=on_reply, timeout_s=ANSWER_S)
 
-    def _on_reply(self, lane: Lane, process: _Process, reply: m.AnyMessage | LaneError) -> None:
+    def _on_reply(self, lane: Lane, process: _Process, closings_before: int, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, LaneTimeout):
             lane.close("the peer does not answer")
         elif not isinstance(reply, LaneClosed):
             process.is_supported, process.closings = True, 0
-        elif not process.is_supported and str(reply) != GIVEN_UP:
+        elif not process.is_supported and process.closings == closings_before and str(reply) != GIVEN_UP:
             process.closings += 1
             if process.closings == CLOSINGS:
                 self._on_too_old(process.hello.node)
         for then in self._waiting.pop(lane):
-            then(process.is_supported)
+            then(process.is_supported and not lane.closed)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -16,13 +17,10 @@ UNKNOWN = RefusedError(Code.INVALID_REQUEST, "controller/2 does not answer Clien
 
 
 class FakeLane:
-    def __init__(self, pid: int = 1, kind: str = "controller", protocol: int = 1) -> None:
+    def __init__(self, pid: int = 1, kind: str = "controller", protocol: int = 1, now: float = 0.0) -> None:
         self.peer = m.Hello(actor=kind, kind=kind, node=2, pid=pid, protocol=protocol)
         self.closed, self.questions, self.replies = False, [], []
-
-    @property
-    def loop(self):
-        return asyncio.get_running_loop()
+        self.loop = SimpleNamespace(time=lambda: now, create_future=asyncio.Future)
 
     def call(self, message, *, on_reply, timeout_s):
         self.questions.append(on_reply)
@@ -97,6 +95,43 @@ def test_a_false_verdict_ends_with_the_next_dial():
         assert await dial is lane and not releases.too_old
 
     asyncio.run(main())
+
+
+def test_lanes_that_close_together_count_as_one_closing():
+    """A killed Controller may have had a voter's lane, an observer's lane, and one that it had dialled itself."""
+
+    async def main():
+        releases = Releases(lambda node: pytest.fail("one kill has made the node too old"))
+        lanes = [FakeLane() for _ in range(3)]
+        dials = [asyncio.ensure_future(releases.verify(lane)) for lane in lanes[:2]]
+        await asyncio.sleep(0)
+        releases.admit(lanes[2], 0, lambda: pytest.fail("the message was taken"))
+        for lane in lanes:
+            lane.close("closed by the peer")
+        assert all(isinstance(end, LaneClosed) for end in await asyncio.gather(*dials, return_exceptions=True))
+
+    asyncio.run(main())
+
+
+def test_a_node_that_nobody_dials_is_asked_again_now_and_then():
+    """A node without a vote is not dialled. In a container it may come back with a newer release and the same pid."""
+    releases, taken = Releases(), []
+    close_at_the_question(releases, CLOSINGS)
+    releases.admit(soon := FakeLane(now=1.0), 1, lambda: taken.append("soon"))
+    assert soon.replies and not soon.questions
+    releases.admit(later := FakeLane(now=60.0), 1, lambda: taken.append("later"))
+    later.questions.pop()(UNKNOWN)
+    releases.admit(later, 2, lambda: taken.append("again"))
+    assert len(later.replies) == 1 and taken == ["again"] and not releases.too_old
+
+
+def test_the_messages_of_a_closed_lane_are_dropped_although_another_lane_has_answered():
+    releases, taken = Releases(), []
+    releases.admit(silent := FakeLane(), 0, lambda: taken.append("stale"))
+    releases.admit(other := FakeLane(), 0, lambda: taken.append("new"))
+    other.questions.pop()(UNKNOWN)
+    silent.questions.pop()(LaneTimeout("no answer"))
+    assert taken == ["new"]
 
 
 def test_a_node_offers_what_the_previous_release_asks_of_all_nodes():
