@@ -214,7 +214,7 @@ def test_nobody_at_the_address_no_such_name_and_no_kafka_there() -> None:
 
 def test_a_broker_that_has_died_is_not_blamed_on_its_advertised_address(tmp_path) -> None:
     with running_broker(tmp_path) as broker, logeion.connect(broker.bootstrap) as client:
-        producer = client.producer(delivery_timeout_ms=3000)
+        producer = client.producer(max_block_ms=1000)
         client.producer().send("orders", b"a").result()
         broker.stop()
         with pytest.raises(ConnectError) as late:  # it has to look the topic up
