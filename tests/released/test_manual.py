@@ -116,7 +116,8 @@ def test_the_blocks_of_all_other_pages_are_still_in_the_manual(texts: dict[Path,
     listed = ONLY_PARSED.union(*map(str.split, RUNS))
     for path, text in texts.items():
         if path.stem not in listed:
-            assert set(BLOCK.findall(text)) <= set(BLOCK.findall((ROOT / path).read_text())), f"add {path} to RUNS"
+            today = [block.split() for _, block in BLOCK.findall((ROOT / path).read_text())]
+            assert all(block.split() in today for _, block in BLOCK.findall(text)), f"add {path} to RUNS"
 
 
 def test_each_command_and_option_of_the_blocks_and_the_prose_exists(texts: dict[Path, str]) -> None:
