@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import secrets
 import shutil
 import signal
@@ -26,6 +27,7 @@ OLDER = (
     "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'][1] = 1; "
     "from logeion.cli.main import main; main()"
 )
+PLAIN = {"LOGEION_BUILD": "plain"}
 
 
 def check_out(commit: str, folder: Path) -> Path:
@@ -117,7 +119,9 @@ class Served:
         """Start it, whatever becomes of it."""
         command = self.commands[node]
         command.program = self.program(node)
-        command.launch(command.build_serve_command(self.config(node), *flags), cwd=self.sources.get(node))
+        # An earlier commit has no compiled modules.
+        earlier = {"cwd": self.sources[node], "env": os.environ | PLAIN} if node in self.sources else {}
+        command.launch(command.build_serve_command(self.config(node), *flags), **earlier)
         if node not in self._running:
             self._running.append(node)
 

@@ -72,7 +72,7 @@ def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_h
 
     def job(line: str, code: int = 0) -> str:
         """By the earlier name, which scripts still use."""
-        return says(broker.bootstrap, f"job {line}", code)
+        return says(broker.bootstrap, f"program {line}", code)
 
     with on("a") as a:
         with on("b") as b:
