@@ -60,14 +60,11 @@ class Safety(NamedTuple):
     topic: str  # of the dead letters
     letters: Letters
 
-    def format_advice(self) -> str:
-        """The commands for the group's dead letters."""
-        is_usual = self.topic == default_dead_letter_topic(self.group)
-        name = shlex.join([self.group, *([] if is_usual else ["--from", self.topic])])
-        return (
-            f"`logeion group letters {name}` lists the letters of topic {self.topic!r}, "
-            f"and `logeion group redrive {name}` sends their records again"
-        )
+
+def _format_advice(group: str, topic: str) -> str:
+    """The commands for the group's dead letters in this topic."""
+    name = shlex.join([group, *([] if topic == default_dead_letter_topic(group) else ["--from", topic])])
+    return f"`logeion group letters {name}` lists the dead letters, and `logeion group redrive {name}` sends them back"
 
 
 class Retrier:
@@ -91,7 +88,8 @@ class Retrier:
         self._timer: clock.Timer | None = None
         self._storing: dict[Entry, asyncio.Task[None]] = {}
         self._failures = FailureLog(logging.WARNING, "calls of the handler have failed")
-        self._given_up = FailureLog(logging.ERROR, "records have become dead letters", safety.format_advice())
+        self._given_up = FailureLog(logging.ERROR, "records have become dead letters")
+        self._advised: set[str] = set()
         self._unstored = FailureLog(logging.ERROR, "tries to store a dead letter have failed")
         self._last_error = ""
         self._outage_s = 0.0
@@ -191,6 +189,9 @@ class Retrier:
 
     def _log_letter(self, topic: str, tp: TopicPartition, offset: int, error: Exception) -> None:
         self._given_up.add(f"{tp.topic}[{tp.partition}] offset {offset} is now a dead letter in topic {topic!r}", error)
+        if topic not in self._advised:
+            self._advised.add(topic)
+            log.warning("%s", _format_advice(self._group, topic))
 
     async def _prepare_topic(self) -> None:
         """Only the first letter does this, so a service that may only read can start."""

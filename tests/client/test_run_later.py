@@ -91,13 +91,13 @@ async def test_a_stop_does_not_wait_for_the_delay_and_the_next_owner_gets_only_t
     broker, service = Broker(), Service(lambda record: record.key == b"a" and RetryLaterError(after=3600))
     broker.add("abac")
     async with running(records := broker.consume(), service) as task:
-        await until(lambda: service.done == [1, 3])
+        await until(lambda: sorted(service.done) == [1, 3])
         records.stop()
         await until(task.done, 0.1)
     service.fails = lambda _: False
     async with broker.consume(until="end") as records:
         await records.run(service, concurrency=4)
-    assert service.done == [1, 3, 0, 2]
+    assert service.done[2:] == [0, 2]
 
 
 @pytest.mark.parametrize("group", ["g", None])

@@ -336,7 +336,9 @@ async def test_undecodable_records_wait_for_their_letters_and_are_logged_briefly
         letters.refusal = None
         await until(lambda: broker.committed[A] == 102, 15)
     assert service.done == [0, 101] and [row[0] for row in letters.stored.values()] == [topic] * 100
-    assert len(caplog.records) <= 2 * (ENTRIES_MAX + 1)
+    assert len(caplog.records) <= 2 * (ENTRIES_MAX + 1) + 1
+    source = "" if topic == "dlq.g" else f" --from {topic}"
+    assert caplog.text.count(f"`logeion group letters g{source}`") == 1
 
 
 @on_a_fake_clock

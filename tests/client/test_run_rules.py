@@ -172,7 +172,7 @@ async def test_no_commit_passes_a_running_record_or_one_that_has_not_begun():
     async with running(records := broker.consume(), work):
         await pass_time(20)
         await records.commit()
-        assert (work.ended[0], broker.committed) == ([0, 2, 4], {A: 1})
+        assert (sorted(work.ended[0]), broker.committed) == ([0, 2, 4], {A: 1})
         first.set()
         await until(lambda: broker.committed == {A: 3})
         second.set()

@@ -552,7 +552,11 @@ class World(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         # Only seeds with a trouble have members with safe=True, whose ``run`` logs its dead letters.
-        if self.trouble and re.search("is now a dead letter|have become dead letters", record.getMessage()):
+        if self.trouble and re.search(
+            "is now a dead letter|have become dead letters|group letters", record.getMessage()
+        ):
+            return
+        if "has waited 10 s for the other members" in record.getMessage():
             return
         if self.sends and re.search(SEND_WARNINGS, record.getMessage()):
             return

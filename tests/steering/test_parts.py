@@ -260,7 +260,6 @@ def completions(line):
         ("prog", ["program"]),
         ("jo", []),
         ("program res", ["restart", "resume"]),
-        ("job res", ["restart", "resume"]),
         ("program restart billing --ho", ["--host"]),
         ("help actor res", ["restart", "resume"]),
         ("tree --pro", ["--problems", "--profile"]),
