@@ -116,6 +116,7 @@ def test_plain_values_keep_their_digits_also_if_json_has_no_such_number():
     assert table.format_records(WHERE, records) == b"value\n01,50\nnull\n1.5x\n"
 
 
+@pytest.mark.second_tier
 def test_a_table_of_mostly_empty_cells_takes_little_more_memory_than_its_text():
     width = 1000
     records = [Record(value=b'{"f%d": 1}' % number) for number in range(width)]

@@ -86,6 +86,7 @@ def test_any_text_only_loses_characters(text):
     assert all(character in characters for character in remove_address_secrets(text))
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("piece", ["a", "a:", "@", "@a", "?", "?a", "://", "://a:@", "/", "[", "a,", ":1", ".", "a@ "])
 def test_a_long_text_takes_linear_time(piece):
     began = time.process_time()

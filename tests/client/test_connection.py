@@ -390,6 +390,7 @@ def test_an_answer_cut_in_the_middle_is_a_lost_connection() -> None:
     with_peer([version_answer, cut, lambda _: None], work)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(("timeouts_s", "expired_s"), [((9, 2), 2), ((2, 9), 2), ((2,), 2)])
 def test_each_request_keeps_its_own_deadline_though_all_share_a_timer(timeouts_s, expired_s) -> None:
     async def work(address: Address) -> None:

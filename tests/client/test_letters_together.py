@@ -203,6 +203,7 @@ async def test_an_early_letter_outlasts_a_seek_but_does_not_count_for_another_re
     assert letters.stored.count((0, 754)) == 2
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("way", ["loop", "batches", "run", "own commits"])
 @on_a_fake_clock
 async def test_the_next_member_repeats_no_early_letter_and_misses_no_record(way, letters):

@@ -118,6 +118,7 @@ def test_a_loop_that_waits_for_records_raises_too(client, name, small):
         assert records.poll(WAIT_S).offset == first
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("look", ["exception", "errback", "flush"])
 def test_a_failure_that_the_program_has_looked_at_is_handled(client, name, small, look):
     def handle(record):

@@ -74,6 +74,7 @@ def committed(client, group):
     return [offsets.get(partition, 0) for partition in range(PARTITIONS)]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", BAD)
 @pytest.mark.parametrize("batch_size", [0, 70])
 @pytest.mark.parametrize("seed", range(2))

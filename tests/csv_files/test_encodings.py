@@ -112,6 +112,7 @@ def test_a_mark_counts_before_the_option_and_the_option_before_valid_utf_8():
     assert cells([as_csv(["é"]).encode()], "cp1252")[0] == ["Ã©"]
 
 
+@pytest.mark.second_tier
 @FORMS
 @pytest.mark.parametrize("encoding", ["cp1250", "utf-8"])
 def test_the_first_special_character_may_come_after_10_mb(write, load, encoding):
@@ -127,6 +128,7 @@ def test_a_code_page_after_10_mb_of_utf_8_is_refused(write, load):
     assert "--encoding" in caught.value.hint
 
 
+@pytest.mark.second_tier
 @FORMS
 def test_a_letter_that_comes_too_late_for_the_guess_is_shown(write, load):
     words = ["Köln", *["x" * 10_000] * (SAMPLE_BYTES // 10_000 + 1), "Köln", "Genève"]

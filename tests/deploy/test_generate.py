@@ -179,6 +179,7 @@ def write_python(path: Path, change: str) -> None:
     path.chmod(0o755)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("change", "reason"),
     [

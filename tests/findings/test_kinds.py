@@ -56,6 +56,7 @@ def look(findings, *mutes):
     return answer, "\n".join(line.plain for line in picture(1000, 100)), counts
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_console_top_and_the_metric_agree_on_each_kind_and_on_its_mute(kind):
     findings = make_findings(kind)

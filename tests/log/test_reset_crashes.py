@@ -191,6 +191,7 @@ def test_a_start_writes_an_interrupted_trim_into_both_files(tiered: bool) -> Non
     assert replica(left).start_offset == 7
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("cut", "offset"), [(Log.clear_and_start_at, 2), (Log.clear_and_start_at, START), (Log.truncate, 7)]
 )

@@ -16,6 +16,7 @@ from tests.harness.tools import require_tool
 from tests.progress.stories import DAY, HOUR, MINUTE, STEP_S, STORIES, Story, play
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("name", STORIES)
 def test_screens_show_only_the_findings_of_the_story(name):
     assert play(name).kinds == STORIES[name][1]

@@ -19,6 +19,7 @@ def seeds_of(tell, rounds=10):
     return [seed for seed in range(rounds * len(LIVES)) if LIVES[seed % len(LIVES)].tell is tell]
 
 
+@pytest.mark.second_tier
 def test_a_few_readers_are_warned_of_their_losses_and_raise_no_false_alarm():
     assert not list(judge(range(0, len(LIVES), 9)))
 

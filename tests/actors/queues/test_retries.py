@@ -59,6 +59,7 @@ def test_jobs_that_fail_together_come_back_one_by_one() -> None:
     assert set(tenths) == set(range(10)) and max(tenths.values()) < 15
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("most", [1, 50])
 def test_no_job_dies_in_an_outage_of_four_hours_that_fills_the_partition(small_limit: None, most: int) -> None:
     world = World(*[10] * 50, **DEFAULTS)
