@@ -23,12 +23,15 @@ from tests.harness.fork_server import PROGRAM, ForkServer
 NODE_COMMANDS = ([*PROGRAM, "up"], [*PROGRAM, "serve"])
 OPTIONS_OF_FORKS = {"env", "pass_fds", "start_new_session"}
 may_fork_nodes = True
+servers: list[ForkServer] = []
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     global may_fork_nodes
     may_fork_nodes = not (item.get_closest_marker("new_interpreter") or item.get_closest_marker("release"))
+    for server in servers:
+        server.follow_environment()
     return (yield)
 
 
@@ -58,4 +61,5 @@ def _fork_servers() -> Iterator[None]:
         mock.patch.object(command, "fork_server", clients),
         mock.patch.object(launcher, "spawn_logged_process", fork_or_spawn),
     ):
+        servers[:] = clients, nodes
         yield

@@ -64,3 +64,15 @@ def test_other_code_or_a_variable_of_the_imports_needs_a_new_interpreter(
     assert server.can_run()
     (tmp_path / "json.py").touch()
     assert not server.can_run()
+
+
+def test_a_variable_that_a_library_has_left_behind_reaches_the_next_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(ForkServer("client")) as server:
+        assert server.run(["topic", "--help"], 60).returncode == 0
+        monkeypatch.setenv("LEFT_BEHIND", "1")
+        assert not server.can_run()
+        server.follow_environment()
+        assert server.can_run() and server.run(["topic", "--help"], 60).returncode == 0
+        monkeypatch.setenv("PYTHONPATH", "other")
+        server.follow_environment()
+        assert not server.can_run()

@@ -28,6 +28,7 @@ PROGRAM = (sys.executable, "-m", "logeion")
 CLIENT_MODULES = ("logeion.aio", "rich.console", "rich.table", "urllib.request")
 READ_BY_IMPORTS = ("LOGEION_BUILD", "LOGEION_POISON_BUFFERS", "LOGEION_PORTABLE")
 READ_BY_COMMANDS = ("COLUMNS", "LOGEION_", "NO_COLOR", "PYTEST_CURRENT_TEST", "XDG_CONFIG_HOME")
+BRING_CODE = ("LD_PRELOAD", "PYTHONPATH")
 DESCRIPTORS_MAX = 16
 
 
@@ -92,6 +93,13 @@ class ForkServer:
         self._role, self._environment, self._lock = role, dict(os.environ), threading.Lock()
         self._directory, self._context = os.getcwd(), read_context(self._environment)
         self._process: subprocess.Popen[bytes] | None = None
+
+    def follow_environment(self) -> None:
+        """Call this between tests. Libraries leave variables behind, such as ``TZ``, and the next server gets them."""
+        brings_code = any(os.environ.get(name) != self._environment.get(name) for name in BRING_CODE)
+        if not brings_code and (context := read_context(os.environ)) != self._context:
+            self.close()
+            self._environment, self._context = dict(os.environ), context
 
     def can_run(self, environment: Mapping[str, str] = os.environ) -> bool:
         """Whether a fork would behave like a new interpreter that this process starts now."""
