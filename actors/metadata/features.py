@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from logeion.wire.copies import MIRROR_VERSION as MIRROR_VERSION
+from logeion.wording import format_nodes
 
 from .image import METADATA_VERSION, MetadataImage
 from .safety import SAFETY_VERSION
@@ -98,7 +99,7 @@ def format_level(feature: str, level: int) -> str:
 
 def format_too_old(nodes: Collection[int]) -> str:
     """Why a rolling upgrade cannot include these nodes."""
-    subject = f"node {min(nodes)} runs" if len(nodes) == 1 else f"nodes {', '.join(map(str, sorted(nodes)))} run"
+    subject = f"{format_nodes(sorted(nodes), ', ')} {'runs' if len(nodes) == 1 else 'run'}"
     return f"{subject} a release before {PREVIOUS_RELEASE}, which is too old for a rolling upgrade"
 
 

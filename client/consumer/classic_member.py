@@ -148,11 +148,12 @@ class ClassicMember(Member):
         for topic in member.topics:
             await self._fetch_partition_count(topic, fresh=False)
         while True:
-            timer = clock.call_later(SLOW_JOIN_S, self._explain_slow_first_join)
+            timer = clock.call_later(SLOW_JOIN_S, self._explain_slow_first_join) if self._explains_slow_join else None
             try:
                 joined = await self._call_coordinator(JOIN_GROUP, member.build_join_request(), limit_s)
             finally:
-                timer.cancel()
+                if timer:
+                    timer.cancel()
             answer = cast(JoinGroupResponse, joined)
             if member.on_join_response(answer):
                 break
@@ -165,7 +166,7 @@ class ClassicMember(Member):
 
     def _explain_slow_first_join(self) -> None:
         """A program that was restarted after a crash would otherwise seem to hang."""
-        if self._explains_slow_join and self._coordinator is not None:
+        if self._coordinator is not None:
             self._explains_slow_join = False
             log.warning(
                 "a new member of group %r has waited %g s for the other members. One that was killed holds the group "

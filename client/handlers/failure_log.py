@@ -53,13 +53,11 @@ def _find_kinds(error: BaseException) -> tuple[set[int], list[BaseException]]:
 
 
 class FailureLog:
-    """``what`` names the failures in the count, such as "calls of the handler have failed".
+    """``what`` names the failures in the count, such as "calls of the handler have failed"."""
 
-    ``advice`` is logged once, after the first failure.
-    """
-
-    def __init__(self, level: int, what: str, advice: str = "") -> None:
-        self._level, self._what, self._advice = level, what, advice
+    def __init__(self, level: int, what: str) -> None:
+        self._level, self._what = level, what
+        self._advised: set[str] = set()
         self._traced: dict[int, float] = {}  # by kind of error, the oldest first
         self._period_began = -math.inf
         self._logged = self._left_out = 0
@@ -67,10 +65,16 @@ class FailureLog:
         self._lock = threading.Lock()  # a blocking queue adds in the program's thread
         _logs.add(self)
 
-    def add(self, text: str, error: BaseException, *, is_repeat: bool = False) -> None:
-        """Logs the text with the error, or counts it. A repeat is only counted, unless its error is of a new kind."""
+    def add(self, text: str, error: BaseException, *, is_repeat: bool = False, advice: str = "") -> None:
+        """Logs the text with the error, or counts it. A repeat is only counted, unless its error is of a new kind.
+
+        Each ``advice`` is logged once, after the first failure that brings it.
+        """
         with self._lock:
             self._add(text, error, is_repeat)
+            if advice and advice not in self._advised:
+                self._advised.add(advice)
+                log.warning("%s", advice)
 
     def _add(self, text: str, error: BaseException, is_repeat: bool) -> None:
         now = clock.now()
@@ -87,9 +91,6 @@ class FailureLog:
         for member in members:
             if self._admit_new_kinds(_find_kinds(member)[0], now):
                 self._log_entry(f"{text}, also by", member, is_new=True)
-        if self._advice:
-            log.warning("%s", self._advice)
-            self._advice = ""
 
     def _admit_new_kinds(self, kinds: set[int], now: float) -> bool:
         """Whether one of these kinds is new, and the period has room for its traceback. Then they count as traced."""

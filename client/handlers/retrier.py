@@ -89,7 +89,6 @@ class Retrier:
         self._storing: dict[Entry, asyncio.Task[None]] = {}
         self._failures = FailureLog(logging.WARNING, "calls of the handler have failed")
         self._given_up = FailureLog(logging.ERROR, "records have become dead letters")
-        self._advised: set[str] = set()
         self._unstored = FailureLog(logging.ERROR, "tries to store a dead letter have failed")
         self._last_error = ""
         self._outage_s = 0.0
@@ -188,10 +187,8 @@ class Retrier:
         return True
 
     def _log_letter(self, topic: str, tp: TopicPartition, offset: int, error: Exception) -> None:
-        self._given_up.add(f"{tp.topic}[{tp.partition}] offset {offset} is now a dead letter in topic {topic!r}", error)
-        if topic not in self._advised:
-            self._advised.add(topic)
-            log.warning("%s", _format_advice(self._group, topic))
+        text = f"{tp.topic}[{tp.partition}] offset {offset} is now a dead letter in topic {topic!r}"
+        self._given_up.add(text, error, advice=_format_advice(self._group, topic))
 
     async def _prepare_topic(self) -> None:
         """Only the first letter does this, so a service that may only read can start."""

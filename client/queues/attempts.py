@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from .. import clock
-from ..errors import HandlerNotRunError, RetryLaterError
+from ..errors import HandlerNotRunError, RejectError, RetryLaterError
 from ..handlers.context import own_app_context
 from ..handlers.django_connections import DjangoScope
 from ..handlers.failure_log import FailureLog
@@ -20,15 +20,18 @@ from .jobs import Job
 COUNT_CHECK_S = 2.0
 
 
-@contextlib.contextmanager
-def log_failed_jobs(group: str, loop: asyncio.AbstractEventLoop) -> Iterator[FailureLog]:
-    """The log for one call of ``run``. A timer on the queue's ``loop`` logs the count, also if no more jobs fail."""
+def _format_advice(group: str) -> str:
     name = shlex.quote(group)
-    advice = (
+    return (
         f"queue {group!r} retries a job until its attempts run out, on Logeion by default 60 in five to eight hours. "
         f"`logeion queue config {name}` shows the limit, and `logeion queue letters {name}` the jobs that were given up"
     )
-    failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed", advice)
+
+
+@contextlib.contextmanager
+def log_failed_jobs(group: str, loop: asyncio.AbstractEventLoop) -> Iterator[FailureLog]:
+    """The log for one call of ``run``. A timer on the queue's ``loop`` logs the count, also if no more jobs fail."""
+    failures = FailureLog(logging.ERROR, f"jobs of queue {group!r} have failed")
     is_running = True
 
     def log_count_if_due() -> None:
@@ -57,4 +60,5 @@ def guard_job_attempt(
     except RetryLaterError:
         pass  # the job is postponed, and has not failed
     except Exception as error:
-        failures.add(f"queue {group!r}: {job!r} has failed", error)
+        advice = "" if isinstance(error, RejectError) else _format_advice(group)  # a rejected job has no retry
+        failures.add(f"queue {group!r}: {job!r} has failed", error, advice=advice)

@@ -203,6 +203,7 @@ def test_a_handler_of_run_rejects_its_job_with_an_error(client: logeion.Client, 
         queue.run(reject)
     assert records(client, letters, 1)[0].value == b"bad"
     assert attempts == [1] and "has failed: logeion.client.errors.RejectError: no such image" in caplog.text
+    assert "retries a job" not in caplog.text
 
 
 def test_a_slow_job_keeps_its_lock_and_holds_back_no_other_job(client: logeion.Client) -> None:
