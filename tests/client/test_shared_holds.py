@@ -125,7 +125,7 @@ def test_a_loop_raises_a_refused_send_while_a_later_one_waits_for_room(client, s
                     next(loop)
                     last = producer.send(output, **sent)
                 producer.hurry()
-                until(lambda: records.subscriber._unfinished.failed, WAIT_S, "the failure")
+                until(lambda: records.subscriber._life.hands_out_until < 0, WAIT_S, "the news of the failure")
                 with pytest.raises(MessageTooLargeError):
                     next(loop)
                 assert last in shared_sends and producer._stage
