@@ -61,6 +61,7 @@ def test_two_threads_take_their_first_names_from_logeion():
     race("logeion.client", "found", "logeion.connect", "logeion.Topic")
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize(
@@ -70,6 +71,7 @@ def test_a_public_name_waits_for_the_clients_import(name, moment):
     race("logeion.client", moment, "logeion.Start", f"logeion.{name}")
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("module", ["compat.kafka", "database", "otel", "streams"])
@@ -77,6 +79,7 @@ def test_a_public_module_waits_for_the_clients_import(module, moment):
     race("logeion.client", moment, "logeion.connect", f"__import__('logeion.{module}')")
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("part", ["registry.api", "frames.scan", "codecs.avro", "codecs.avro_units", "codecs.protobuf"])
@@ -169,6 +172,7 @@ from logeion.actors.node.http.admin_routes import import_route_module
 """
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("module", ["access", "records", "disks"])

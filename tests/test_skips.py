@@ -32,6 +32,7 @@ def run(folder: Path, files: dict[str, str], required: str, *flags: str) -> tupl
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(f"import pytest\n{text}\n")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.skips", "--continue-on-collection-errors", *flags]
+    command.append(f"--basetemp={folder / '.temporary'}")  # else it deletes the directories of earlier runs
     settings = {"LOGEION_REQUIRE_ALL": required, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     settings["PYTEST_ADDOPTS"] = ""
     done = subprocess.run(command, cwd=folder, env=os.environ | settings, capture_output=True, text=True)

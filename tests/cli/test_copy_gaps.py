@@ -195,6 +195,7 @@ def test_a_truncated_source_is_named_also_after_it_has_grown_again(broker, tmp_p
     assert numbers_in(broker.bootstrap, "cut-unread") == [12, 13, 14]
 
 
+@pytest.mark.release
 def test_a_late_run_fails_only_if_it_has_missed_a_tombstone(broker, client, run):
     def has_lost_the_tombstone():
         send(client, "people", 1, key=b"bob")

@@ -123,7 +123,7 @@ def interrupt_copy(words, bootstrap, target, how):
             process.kill()
 
 
-@pytest.mark.parametrize(("outward", "partitions"), [(True, 3), (False, 2)])
+@pytest.mark.parametrize(("outward", "partitions"), [pytest.param(True, 3, marks=pytest.mark.release), (False, 2)])
 def test_a_copy_that_is_killed_three_times_has_each_record_once(here, there, run, outward, partitions):
     first, second = (here, there) if outward else (there, here)
     source, target = new_topic(first, 3, 60_000), new_topic(second, partitions)

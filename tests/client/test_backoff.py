@@ -177,7 +177,7 @@ class Nobody:
         self._thread.join()
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_program_that_lost_its_broker_calls_rarely_and_goes_on_soon_after_it_is_back(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     kafka = logeion.testing.Kafka(f"127.0.0.1:{port}")

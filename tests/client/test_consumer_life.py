@@ -635,6 +635,7 @@ def test_until_end_ends_where_a_trim_has_removed_the_last_records(client, name):
         assert list(consumer) == []
 
 
+@pytest.mark.release
 def test_until_end_ends_where_compaction_has_removed_the_last_records(client):
     name = f"compacted-{uuid.uuid4().hex[:12]}"
     configs = {"cleanup.policy": "compact", "segment.ms": 50, "min.cleanable.dirty.ratio": 0.01}

@@ -98,6 +98,7 @@ def test_each_order_is_billed_once_through_a_kill(kafka_bootstrap: str) -> None:
     assert int(re.findall(r"(\d+) of them aborted", said)[0]) > 0
 
 
+@pytest.mark.release
 def test_each_runs_again_with_the_same_broker(logeion_broker: Broker) -> None:
     bootstrap = logeion_broker.bootstrap
     for _ in range(2):

@@ -108,6 +108,7 @@ def test_sigterm_ends_the_children_of_a_handler_at_once_and_the_processor_after_
     assert (done.returncode, done.stdout) == (-signal.SIGTERM, "1\n"), done.stderr
 
 
+@pytest.mark.release
 def test_a_call_that_keeps_the_gil_gets_a_warning_and_an_error_that_name_the_setting(tmp_path):
     (tmp_path / "node.toml").write_text("[groups]\nmin_session_timeout_ms = 1000\n")
     with running_broker(tmp_path, "--config", str(tmp_path / "node.toml")) as broker:

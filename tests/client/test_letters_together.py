@@ -305,7 +305,7 @@ def read_letters(client, topic):
         return [(parse_origin(letter.headers), letter.value) for letter in records]
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_kills_in_each_way_of_reading_leave_no_committed_record_without_its_letter(bootstrap, topic):
     values, committed = [b"bad" if is_bad else b"1" for is_bad in each_fifth(3000)], 0
     with logeion.connect(bootstrap) as client:

@@ -120,6 +120,7 @@ def test_a_run_to_the_end_raises_a_failure_first(bootstrap: str, client: logeion
         run_to_end(bootstrap, jobs(client, [b"down", b"bad"]), handle, max_jobs=1)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("overtakes", [False] if ON_KAFKA else [True, False])
 def test_a_run_to_the_end_does_not_wait_for_a_postponed_job_that_stalls_its_partition(
     bootstrap: str, client: logeion.Client, overtakes: bool, caplog: pytest.LogCaptureFixture

@@ -206,6 +206,7 @@ def test_a_handler_of_run_rejects_its_job_with_an_error(client: logeion.Client, 
     assert "retries a job" not in caplog.text
 
 
+@pytest.mark.release
 def test_a_slow_job_keeps_its_lock_and_holds_back_no_other_job(client: logeion.Client) -> None:
     name = jobs(client, [b"%d" % number for number in range(10)], {LOCK: "8000"})
     with client.queue(name, group=name) as slow, client.queue(name, group=name) as quick:

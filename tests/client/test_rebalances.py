@@ -228,6 +228,7 @@ def test_a_listener_of_the_compat_consumer_still_gives_up_all_partitions_at_a_jo
     assert len(revoked) == PARTITIONS
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("assignors", ["range,roundrobin", "cooperative-sticky"])
 @pytest.mark.parametrize("leader", ["logeion", "confluent"])
 def test_a_group_may_also_have_members_of_confluent_kafka(group, leader, assignors):

@@ -19,6 +19,7 @@ import logeion
 from logeion.client import sigterm_watch
 from tests.harness.jobs import running_job
 from tests.harness.polling import until
+from tests.harness.tools import marked
 
 pytestmark = pytest.mark.second_tier
 
@@ -108,7 +109,8 @@ def sent_count(client, topic):
     return len(list(client.consume(f"{topic}-sent", until="end")))
 
 
-@pytest.mark.parametrize("way", WITH_HANDLERS + LOOPS)
+# In CI, test_five_ways.py sends SIGTERM to each kind of handler.
+@pytest.mark.parametrize("way", marked(pytest.mark.release, WITH_HANDLERS + LOOPS, but=LOOPS))
 def test_the_running_handler_finishes_and_the_process_exits_through_its_blocks(start, client, topic, way):
     program = start(way)
     program.terminate_in_handler()

@@ -31,6 +31,7 @@ from tests.harness.broker import Broker, running_broker
 from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.raw_client import Connection
+from tests.harness.tools import marked
 from tests.soak.fuzz_live import Bystanders, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
 
 pytestmark = pytest.mark.second_tier
@@ -132,6 +133,7 @@ def memory_peak(pid: int) -> int:
 # Frames ---------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_damaged_frames_end_no_process_take_no_memory_and_disturb_no_client(tmp_path: Path) -> None:
     """The sender gives up on a late answer, so a busy machine needs more frames for as many answers."""
     outcomes = Counter[str]()
@@ -338,7 +340,7 @@ def bombs() -> dict[str, bytes]:
     }
 
 
-@pytest.mark.parametrize("topic", ["compacted", "forced", "fresh"])
+@pytest.mark.parametrize("topic", marked(pytest.mark.release, ["compacted", "forced", "fresh"], but=["compacted"]))
 @pytest.mark.usefixtures("undisturbed")
 def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker, topic: str) -> None:
     pid = broker.actors()[f"partition/{topic}-0"]["pid"]
@@ -354,6 +356,7 @@ def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker
     assert produced(broker, topic, good()) == NONE
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("undisturbed")
 def test_a_bomb_for_a_topic_that_stores_batches_as_they_come_is_not_opened(broker: Broker) -> None:
     pid = broker.actors()["partition/stamped-0"]["pid"]

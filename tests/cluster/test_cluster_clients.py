@@ -231,6 +231,7 @@ def metrics(cluster: Cluster, node: int) -> dict[str, float]:
     return {name: float(value) for name, value in pairs}
 
 
+@pytest.mark.release
 def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Cluster) -> None:
     create_topic(cluster.bootstrap, "watched", 3, 3, IN_SYNC)
     create_topic(cluster.bootstrap, "keyed", 1, 3, {"cleanup.policy": "compact"})

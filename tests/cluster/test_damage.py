@@ -112,6 +112,7 @@ def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader
         restored(cluster, sound)
 
 
+@pytest.mark.release
 def test_a_leader_whose_directory_is_deleted_is_copied_anew(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=LONG_SESSION) as cluster:
         sound, leader = fill(cluster), cluster.leader(KEY)
@@ -135,6 +136,7 @@ def accept_loss(directory: Path, *flags: str) -> subprocess.CompletedProcess[str
     return run_logeion("log", "accept-loss", str(directory), *flags, timeout=30)
 
 
+@pytest.mark.release
 def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         fill(cluster)

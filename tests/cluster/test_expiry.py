@@ -89,6 +89,7 @@ def test_idle_groups_are_left_out_refuse_no_redrive_and_go_at_their_limit(broker
         assert client.admin.group_offsets("monthly") and not client.admin.group_offsets("surplus")
 
 
+@pytest.mark.release
 def test_a_retention_of_the_operator_wins_and_each_expired_group_gets_one_line(broker: Broker) -> None:
     with WireClient(broker.bootstrap) as wire:
         topic_id = wire.create("t", 8)

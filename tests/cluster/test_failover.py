@@ -66,7 +66,7 @@ def test_five_requests_in_flight_keep_their_order_when_the_leader_dies(cluster: 
     assert outcome.batches > 20
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_hung_follower_holds_back_producers_alone_and_only_for_a_while(tmp_path: Path) -> None:
     """The lag that is allowed here is longer than a busy machine's pauses, and no answer waits for its disk."""
     settings = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "5000", "LOGEION_STORAGE__FLUSH": "os"}

@@ -156,6 +156,7 @@ def test_a_group_outlives_the_gateway(broker: Broker, admin: Any, start: Callabl
     until_told(lambda: member.of("commit"), 20, [member])
 
 
+@pytest.mark.release
 def test_a_restart_of_the_whole_node_keeps_generation_and_positions(
     broker: Broker, start: Callable[..., MemberProcess]
 ) -> None:

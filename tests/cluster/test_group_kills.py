@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.group_kills import group_broker, run
+from tests.harness.tools import marked
 
 pytestmark = pytest.mark.second_tier
 
@@ -23,7 +24,7 @@ def test_ten_deaths_of_a_coordinator_under_load_cost_nobody_anything(protocol: s
     assert outcome.records > 100 and outcome.commits > 20
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", marked(pytest.mark.release, PROTOCOLS, but=["consumer"]))
 def test_members_come_leave_and_die_while_their_coordinator_does(protocol: str, tmp_path: Path) -> None:
     with group_broker(tmp_path) as broker:
         outcome = run(broker, tmp_path, kills=5, seed=2, protocol=protocol, churn=True)

@@ -120,6 +120,7 @@ def commit_transaction(producer, consumer):
     call(producer.commit_transaction)
 
 
+@pytest.mark.release
 def test_an_exactly_once_service_outlives_its_coordinator_and_groups_are_listed_once(cluster):
     until(lambda: min(find_coordinator(cluster, "any", kind) for kind in (0, 1)) > 0, WITHIN_S, "the internal topics")
     spread_leaders(cluster)

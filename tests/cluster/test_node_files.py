@@ -51,7 +51,7 @@ def test_a_node_starts_without_acls_only_if_its_file_says_so_and_never_with_anot
         cluster.start(1)
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_voter_that_starts_late_gets_its_copies_and_all_nodes_its_retention(tmp_path):
     cluster = Served(tmp_path, "abc", PLAIN, voters=3)
     try:

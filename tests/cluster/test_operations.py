@@ -86,6 +86,7 @@ def in_sync(cluster: Served, topic: str, *nodes: int) -> None:
     until(lambda: set(cluster.partition(topic).isr) == set(nodes), ELECTED_S, f"in sync are {nodes}\n{cluster.tail(1)}")
 
 
+@pytest.mark.release
 def test_replicas_are_spread_over_racks(cluster: Served) -> None:
     cluster.ask("topic", "create", "spread", "--partitions", "12", "--replication-factor", "3")
     rack = {1: "a", 2: "a", 3: "b", 4: "c"}
@@ -97,6 +98,7 @@ def test_replicas_are_spread_over_racks(cluster: Served) -> None:
     cluster.ask("topic", "delete", "spread", "--yes")
 
 
+@pytest.mark.release
 def test_the_last_two_of_the_isr_lead_again_together_and_the_preferred_one_takes_over(cluster: Served) -> None:
     create(cluster, "elr", [2, 3, 4], min_insync_replicas="2")
     sent = [b"%d" % number for number in range(200)]
@@ -128,6 +130,7 @@ def test_the_last_two_of_the_isr_lead_again_together_and_the_preferred_one_takes
     assert values(cluster, "elr") == [*sent, b"without 4"]
 
 
+@pytest.mark.release
 def test_an_unclean_election_saves_what_is_left_when_the_only_copy_in_sync_is_lost(cluster: Served) -> None:
     create(cluster, "unclean", [3, 4])
     send(cluster, "unclean", [b"both"] * 10)

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.second_tier
 SEGMENT = f"{0:020d}.log"
 
 
+@pytest.mark.release
 def test_a_node_that_missed_a_deletion_removes_that_topic_and_keeps_unknown_partitions():
     with testing.cluster(3, {"storage.metadata_snapshot_bytes": "4096"}) as cluster:
         run, data = Commands(cluster.address(1)), cluster._data_directory(3)

@@ -145,6 +145,7 @@ def test_a_signal_stops_all_nodes_in_order(several: Several, number: signal.Sign
     assert "Traceback" not in several.said() and " CRITICAL " not in several.said()
 
 
+@pytest.mark.release
 def test_kill_9_of_the_command_leaves_nothing_and_another_one_starts_at_once(several: Several) -> None:
     several.start()
     cluster = several.read_node_details()["cluster_id"]

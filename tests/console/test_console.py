@@ -89,6 +89,7 @@ def test_a_page_or_a_form_whose_file_does_not_come_says_so(page: Page) -> None:
     expect(row(page, "orders")).to_be_visible()
 
 
+@pytest.mark.release
 def test_a_page_whose_file_hangs_says_so(page: Page) -> None:
     held: list[Route] = []
     page.clock.install()
@@ -146,6 +147,7 @@ def test_the_keyboard_finds_a_topic_and_switches_the_theme(page: Page) -> None:
     expect(page.locator("body")).to_have_css("background-color", "rgb(16, 19, 24)")
 
 
+@pytest.mark.release
 def test_the_keyboard_sorts_all_groups_and_the_filter_finds_a_state(page: Page, nodes: Cluster) -> None:
     topic = nodes.topic()
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
@@ -281,6 +283,7 @@ def test_two_clicks_find_the_consumer_that_lags(page: Page, nodes: Cluster) -> N
     expect(page.locator("li")).to_contain_text(["group slow is Empty", "group slow is Stable"])
 
 
+@pytest.mark.release
 def test_one_click_finds_the_actor_that_keeps_crashing(page: Page, nodes: Cluster) -> None:
     topic = nodes.topic(replication_factor=1)
     open_token_link(page, token(nodes))
@@ -448,6 +451,7 @@ def test_the_overview_names_the_findings_that_it_has_no_room_to_explain(page: Pa
     expect(page.locator("#health")).to_have_text("Readers unknown")
 
 
+@pytest.mark.release
 def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:
     nodes.topic(3)
 

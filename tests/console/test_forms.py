@@ -285,7 +285,7 @@ ACTS = {
     "no-quota": Act(a_quota, QUOTAS, "Delete: user NAME", {}, Shop.quotas, []),
 }  # fmt: skip
 # CI submits each of these forms in another case or test. test_rights.py checks the permissions of their routes.
-FOR_RELEASE = {"create", "inherit", "trim", "tombstone", "redrive", "password", "quota"}
+FOR_RELEASE = {"create", "inherit", "trim", "tombstone", "crc32", "redrive", "password", "quota", "other-quota"}
 
 
 @pytest.mark.parametrize(
@@ -362,6 +362,7 @@ def test_a_tombstone_needs_its_partition_and_the_command_finds_that(shop: Shop, 
     assert [row for row in shop.added(name) if row not in before] == [(0, b"ada", None, []), (1, b"ada", None, [])]
 
 
+@pytest.mark.release
 def test_only_a_reader_of_the_letters_sees_their_reasons_and_a_harmful_redrive_needs_force(
     shop: Shop, editor: Page, viewer: Page
 ) -> None:
@@ -514,6 +515,7 @@ def test_the_keyboard_alone_creates_a_topic_after_a_refusal(shop: Shop, editor: 
     expect(editor.locator("li", has_text="editor")).to_be_visible()
 
 
+@pytest.mark.release
 def test_a_download_is_what_its_command_writes(shop: Shop, viewer: Page, tmp_path: Path) -> None:
     def downloaded(place: str) -> tuple[list[Any], str]:
         visit(viewer, place)
@@ -682,6 +684,7 @@ def test_no_password_is_asked_for_without_tls(shop: Shop, browser: Browser) -> N
             expect(page.locator("dialog label")).to_have_text(["Token"])
 
 
+@pytest.mark.release
 def test_a_login_over_https_expires(browser: Browser, tmp_path: Path) -> None:
     cert_file, key_file = Authority(tmp_path).issue_certificate("console", hosts=[*LOOPBACK, OTHER_HOST])
     https = {"http.cert_file": str(cert_file), "http.key_file": str(key_file), "http.login_ms": "1000"}
@@ -718,7 +721,7 @@ FORM = """<body><form method=post enctype=text/plain action="{}/api/topic/delete
 <input name='{{"confirm": "' value='", "name": "shop-orders", "confirm": "shop-orders"}}'><button>Win</button></form>"""
 
 
-@pytest.mark.parametrize("host", [OTHER_HOST, "127.0.0.1"])
+@pytest.mark.parametrize("host", [pytest.param(OTHER_HOST, marks=pytest.mark.release), "127.0.0.1"])
 def test_another_site_cannot_use_a_login(shop: Shop, browser: Browser, tmp_path: Path, host: str) -> None:
     """test_other_sites.py tries every route without a login."""
     node = address(shop.broker)

@@ -40,6 +40,7 @@ def test_a_failed_instance_is_found_from_a_node_that_does_not_lead_the_reports(t
             expect(page.locator("main")).to_contain_text("No program has this name or state.")
 
 
+@pytest.mark.release
 def test_each_order_needs_its_right_and_reaches_the_runner(tmp_path: Path) -> None:
     with (
         with_users(tmp_path / "nodes", nodes=1) as users,

@@ -77,6 +77,7 @@ def test_hidden_figures_are_unknown(users: Users, page: Page) -> None:
         expect(page.locator("main")).to_contain_text("that you may see")
 
 
+@pytest.mark.release
 def test_the_form_and_its_command_publish_by_the_topics_schemas(users: Users, page: Page) -> None:
     topic, rest = users.nodes.topic(1, name="ours-avro"), users.registry()
     schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": "count", "type": "long"}]})

@@ -60,6 +60,7 @@ def refusal(http: httpx.Client, path: str, status: int = 400, **body: object) ->
     return str(answer.json()["error"])
 
 
+@pytest.mark.release
 def test_the_header_and_top_tell_of_a_muted_error_and_a_groups_page_mutes(users: Users, page: Page) -> None:
     users.admin.create_topic("missed", partitions=1)
     for _ in range(2):

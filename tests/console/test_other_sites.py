@@ -78,7 +78,9 @@ def port() -> Iterator[int]:
         server.shutdown()
 
 
-@pytest.mark.parametrize("site", ["another name", "another port", "a name that leads to the node"])
+@pytest.mark.parametrize(
+    "site", [pytest.param("another name", marks=pytest.mark.release), "another port", "a name that leads to the node"]
+)
 def test_a_page_reads_nothing_changes_nothing_and_cannot_log_in(
     node: Broker, browser: Browser, port: int, site: str
 ) -> None:

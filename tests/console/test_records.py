@@ -80,6 +80,7 @@ def save_and_compare(page: Page, folder: Path, count: int) -> list[Any]:  # noqa
     return records
 
 
+@pytest.mark.release
 def test_a_range_of_time_with_a_field_is_saved_as_it_is_listed(page, nodes, client, tmp_path) -> None:  # noqa: F811
     topic = nodes.topic(3, configs=KEEP)
     with client.producer() as producer:
@@ -130,6 +131,7 @@ def test_a_key_with_a_schema_is_found_and_its_file_loads_again(page, nodes, clie
     ]
 
 
+@pytest.mark.release
 def test_an_open_transaction_is_named_until_it_ends(page, nodes, client) -> None:  # noqa: F811
     topic = nodes.topic(1)
     nodes.produce(topic, "before")

@@ -107,6 +107,7 @@ def test_a_django_worker_keeps_its_session_unless_the_server_is_read_only(db, ki
     assert "deadlock" not in done.stderr
 
 
+@pytest.mark.release
 @on("postgresql")
 def test_djangos_pool_health_checks_and_caches_work_for_each_kind_of_handler(db, kind, logeion_broker):
     command = [sys.executable, "-m", "tests.database.django_settings", json.dumps(django_settings(db, kind))]

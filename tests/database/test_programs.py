@@ -24,7 +24,7 @@ def test_the_examples_of_the_manual_run(logeion_broker, logeion_topic, tmp_path,
         assert connection.execute(page.split("```sql\n")[1].split("```")[0]).fetchall() == [(0, None, 0)]
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_likes_are_exact_after_kills_under_the_runner(tmp_path):
     result = database_kills.run(
         tmp_path, ["counter", "relay", "web"], 1, "postgresql", {"web": 1, "relay": 2, "counter": 2}

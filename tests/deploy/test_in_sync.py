@@ -38,6 +38,7 @@ def await_in_sync(cluster: Served, *nodes: int) -> None:
     until(lambda: not any(reasons(cluster, node) for node in nodes), 90, lambda: [reasons(cluster, n) for n in nodes])
 
 
+@pytest.mark.release
 def test_a_node_is_ready_once_it_has_caught_up_and_needs_only_a_majority_for_that(tmp_path: Path) -> None:
     with served(tmp_path, "abc", SETTINGS, voters=3) as cluster:
         await_in_sync(cluster, 1, 2, 3)

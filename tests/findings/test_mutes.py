@@ -164,7 +164,7 @@ def test_a_bad_mute_is_refused(admin, body):
     assert admin.post("/api/mute/add", json=body).status_code == 400
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_finding_is_muted_in_the_console_and_stays_one_click_away(users, admin):
     from playwright.sync_api import expect
 

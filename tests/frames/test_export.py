@@ -54,7 +54,7 @@ def found(folder: Path, column: str = "value") -> list[Any]:
     return [cell for (cell,) in duckdb.sql(query).fetchall()]
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_duckdb_finds_each_committed_record_once_after_kills(
     logeion_registry: Registry, name: str, tmp_path: Path
 ) -> None:

@@ -43,6 +43,7 @@ def values_without(bootstrap: str, topic: str, value: bytes) -> list[bytes | Non
     return left
 
 
+@pytest.mark.release
 def test_a_replaced_value_does_not_stay_in_the_active_segment(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(cleanup_policy="compact", max_compaction_lag_ms=str(LAG_MS), min_cleanable_dirty_ratio="1.0")
     producer = Producer({"bootstrap.servers": bootstrap})
@@ -62,6 +63,7 @@ def test_a_replaced_value_does_not_stay_in_the_active_segment(bootstrap: str, ma
     assert b"replaced" in left and b"later" in left
 
 
+@pytest.mark.release
 def test_retention_goes_on_over_a_segment_that_compaction_has_emptied(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(cleanup_policy="compact,delete", segment_bytes=str(1 << 20), min_cleanable_dirty_ratio="0.01")
     client, old_ms = Confluent(bootstrap), int(time.time() * 1000) - 2 * HOUR_MS

@@ -142,7 +142,7 @@ def until_taken(members: list[MemberProcess], values: range, seconds: float = PA
     until_told(lambda: {value for member in members for value in member.values} >= wanted, seconds, members)
 
 
-@pytest.mark.parametrize("kind", ALL)
+@pytest.mark.parametrize("kind", marked(pytest.mark.release, ALL, but={*ALL} - {"java"}))
 def test_members_share_commit_leave_and_come_back(
     kind: str, start: Start, make_topic: MakeTopic, produce: Callable[..., None]
 ) -> None:

@@ -155,6 +155,7 @@ def test_confluents_python_client_manages_a_subject(confluent: SchemaRegistryCli
     assert confluent.delete_subject(subject, permanent=True) == [1, 2]
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("client", ["confluent", "kafkajs"])
 def test_the_javascript_clients(logeion_registry: Registry, exchange: Exchange, format: str, client: str) -> None:
     need_node()

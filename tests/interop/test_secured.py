@@ -19,6 +19,7 @@ from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechani
 from logeion.certificates import cert_and_key_paths
 from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, Signer, addresses_of, secured_broker
 from tests.harness.secured_kafka import PROTOCOLS, secured_kafka
+from tests.harness.tools import marked
 from tests.harness.wire_client import WireClient
 from tests.interop.conftest import CLIENTS
 from tests.interop.logins import ATTEMPTS, Login
@@ -134,7 +135,7 @@ OWN = {
 }
 
 
-@pytest.mark.parametrize("name", ATTEMPTS)
+@pytest.mark.parametrize("name", marked(pytest.mark.release, ATTEMPTS, but=ATTEMPTS.keys() - {"kafka-python"}))
 def test_a_client_gets_in_by_every_way_and_gets_kafkas_errors(place: Place, name: str) -> None:
     need(name)
     ways = [
@@ -153,6 +154,7 @@ def test_a_client_gets_in_by_every_way_and_gets_kafkas_errors(place: Place, name
     assert not {case: outcome for case, outcome in outcomes.items() if not re.search(expected[case], outcome)}
 
 
+@pytest.mark.release
 def test_clients_renew_their_sessions_in_time(tmp_path: Path) -> None:
     """aiokafka and Debian's kcat cannot do that: they connect again."""
     names, files = ["logeion", "kafka-python", "confluent-kafka", "kafkajs", "java"], Secrets(tmp_path)

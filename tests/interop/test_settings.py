@@ -294,10 +294,10 @@ def run_tool(admin: Admin, main: str, *arguments: str) -> str:
 @pytest.mark.parametrize(
     ("kind", "entity", "key", "value"),
     [
-        ("brokers", "", "log.cleaner.delete.retention.ms", "90000000"),
+        pytest.param("brokers", "", "log.cleaner.delete.retention.ms", "90000000", marks=pytest.mark.release),
         ("brokers", "{broker}", "log.segment.delete.delay.ms", "50000"),
-        ("groups", "billing", "consumer.heartbeat.interval.ms", "6000"),
-        ("topics", "{topic}", "preallocate", "true"),
+        pytest.param("groups", "billing", "consumer.heartbeat.interval.ms", "6000", marks=pytest.mark.release),
+        pytest.param("topics", "{topic}", "preallocate", "true", marks=pytest.mark.release),
     ],
 )
 def test_kafka_configs_sets_shows_and_removes_a_setting(
@@ -311,6 +311,7 @@ def test_kafka_configs_sets_shows_and_removes_a_setting(
     run_tool(admin, tool, "--alter", *what, "--delete-config", key)
 
 
+@pytest.mark.release
 def test_kafka_client_metrics_makes_lists_and_removes_a_subscription(admin: Admin) -> None:
     tool, name = "org.apache.kafka.tools.ClientMetricsCommand", ("--name", "every-client")
     run_tool(admin, tool, "--alter", *name, "--interval", "60000", "--metrics", "org.apache.kafka.producer.")

@@ -102,6 +102,7 @@ def test_java_accepts_releases_rejects_and_renews(bootstrap: str, ours: logeion.
     wait_until_finished(ours, name)
 
 
+@pytest.mark.release
 def test_the_console_tools_read_describe_reset_and_delete_a_share_group(bootstrap: str, ours: logeion.Client) -> None:
     need_java()
     name = jobs(ours, [b"a", b"b", b"c"], EARLIEST)

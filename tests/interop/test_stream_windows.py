@@ -12,7 +12,7 @@ import pytest
 
 from logeion import Topic, streams
 from tests.harness.peers import QUICK_JVM, STREAMS_LIBS, java_program
-from tests.harness.tools import require_file
+from tests.harness.tools import marked, require_file
 from tests.interop.conftest import need_java
 
 pytestmark = pytest.mark.second_tier
@@ -88,7 +88,7 @@ def our_windows(case: Case) -> tuple[list[Final], list[int]]:
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", [pytest.param("tumbling", marks=pytest.mark.release), "hopping", "session"])
+@pytest.mark.parametrize("kind", marked(pytest.mark.release, ["tumbling", "hopping", "session"], but=["session"]))
 def test_the_final_windows_equal_those_of_kafka_streams(kind: str, tmp_path: Path) -> None:
     cases, seen = [generated(kind, seed) for seed in range(CASES)], Counter[str]()
     for case, kafkas in zip(cases, kafkas_windows(cases, tmp_path, longer_retention_ms=1), strict=True):

@@ -224,7 +224,7 @@ def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
 @pytest.mark.parametrize(
     ("run", "lost"),
     [
-        ("delete", "host"),
+        pytest.param("delete", "host", marks=pytest.mark.release),
         ("delete-journal", "host"),
         ("compact", "host"),
         pytest.param("compact-journal", "host", marks=pytest.mark.release),

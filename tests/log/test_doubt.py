@@ -53,6 +53,7 @@ def _switched_while_it_was_down(disk: MemoryDisk) -> Log:
     return open_log(disk)
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("compact", [False, True], ids=["delete", "compact"])
 @pytest.mark.parametrize("start", [_with_ack, _switched, _switched_while_it_was_down])

@@ -101,6 +101,7 @@ def test_a_plain_commit_here_outlasts_the_mirror_that_saw_it(move: Move) -> None
     assert move.offset() == 8
 
 
+@pytest.mark.release
 def test_a_group_that_still_commits_at_the_source_prevents_the_promotion(move: Move) -> None:
     move.begin()
     done, settings = threading.Event(), {"enable_auto_commit": False, "auto_offset_reset": "earliest"}

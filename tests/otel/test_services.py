@@ -17,7 +17,7 @@ from tests.otel import shop
 from tests.streams.scene import WAIT_S
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_trace_runs_from_fastapi_through_a_processor_to_a_worker(
     client: Client, bootstrap: str, topic: str, tmp_path: Path
 ) -> None:

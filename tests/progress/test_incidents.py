@@ -251,6 +251,7 @@ def test_a_restricted_user_learns_no_hidden_name(users):
     )
 
 
+@pytest.mark.release
 def test_one_click_on_the_overview_shows_the_member_and_its_offset(users):
     def photograph(name):
         if folder := os.environ.get("LOGEION_SCREENSHOTS"):

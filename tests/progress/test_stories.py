@@ -55,12 +55,15 @@ def make_rule_test(name, story, alerts, ended_at):
 
 
 @pytest.mark.second_tier
-def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the_cure(tmp_path, monkeypatch):
+@pytest.mark.parametrize("is_short", [True, pytest.param(False, marks=pytest.mark.release)])
+def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the_cure(tmp_path, monkeypatch, is_short):
+    """The short run has one story for each set of alerts."""
+    names = {frozenset(alerts): name for name, (_, _, alerts) in STORIES.items()}.values() if is_short else STORIES
     ours = [alert for alert in prometheus.ALERTS["warning"] if alert[0].startswith(("Group", "Queue"))]
     monkeypatch.setattr(prometheus, "ALERTS", {"warning": ours})
     tests = []
-    for name, (_, _, alerts) in STORIES.items():
-        story = play(name, scraped=True)
+    for name in names:
+        story, alerts = play(name, scraped=True), STORIES[name][2]
         ended_at = story.now
         if alerts:
             story.open_at, story.dying = None, 0

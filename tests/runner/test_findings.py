@@ -93,6 +93,7 @@ def test_only_a_reader_of_errors_gets_their_texts_and_a_failed_program_can_be_re
         until(lambda: reader.get("/api/attention").json()["muted"] == 0, WITHIN_S)
 
 
+@pytest.mark.release
 def test_a_bad_release_stops_its_restart_and_top_has_the_errors_of_a_group_and_an_outbox(broker, client, tmp_path):
     client.admin.create_topic("orders", partitions=1)
     with (

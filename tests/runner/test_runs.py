@@ -124,7 +124,7 @@ def open_transactions(client: logeion.Client, name: str) -> list[str]:
     return [transactional_id for transactional_id in ids if transactional_id.startswith(f"tx.{name}.")]
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_dead_worker_does_not_stay_dead(broker: Broker, client: logeion.Client, tmp_path: Path) -> None:
     client.admin.create_topic("mortal")
     with client.producer() as producer:
@@ -262,7 +262,7 @@ def orphan(runner: JobRunner, restarts: int = 0) -> dict[int, str]:
     return {pid: "sleep 3602"}
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_the_process_group_ends_with_its_instance_on_a_mac(broker: Broker, tmp_path: Path) -> None:
     with running_job(tmp_path, broker.bootstrap, "mac", ["sh", "-c", ORPHAN], environment=AS_ON_A_MAC) as runner:
         before = orphan(runner)
@@ -360,7 +360,7 @@ def test_a_member_waits_for_a_predecessor_that_nobody_has_released(
         until(lambda: second.poll(0.05) or second.assignment, 30)
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_no_instance_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     with running_job(tmp_path, f"127.0.0.1:{port}", "early", ["sleep", "3600"]) as runner:

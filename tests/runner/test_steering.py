@@ -64,6 +64,7 @@ def test_the_pages_program_runs_and_shows_everywhere(broker: Broker, client: log
     assert "there is no program other" in says(broker.bootstrap, "program pause other", 3)
 
 
+@pytest.mark.release
 def test_orders_reach_all_hosts_and_a_later_runner_obeys_only_those_that_still_hold(
     broker: Broker, client: logeion.Client, tmp_path: Path
 ) -> None:

@@ -146,6 +146,7 @@ def test_an_unregistered_node_cannot_vouch_for_its_log_either():
     stage.calm()
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("at", range(17))
 @pytest.mark.parametrize("bit", [0, 1])
 def test_a_flip_outside_the_crc_of_the_last_batch_loses_no_record(at, bit):

@@ -86,7 +86,7 @@ def test_another_process_tells_the_same_history() -> None:
     assert trace_of(12, hash_seed=1) == trace_of(12, hash_seed=2)
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_world_has_what_the_seeds_are_for() -> None:
     events = ("truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes")
     assert list(worlds_with(events, first=100, step=1, least=3))

@@ -37,7 +37,7 @@ def test_only_three_classes_of_seeds_have_gateways() -> None:
     assert {seed % GROUPS for seed in with_groups} == {11} and with_groups < with_gateways
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_another_process_tells_the_same_history_of_gateways() -> None:
     assert trace_of(FIRST, hash_seed=1) == trace_of(FIRST, hash_seed=2)
 

@@ -16,7 +16,7 @@ from tests.sim.world.engine import Violated
 from tests.sim.world.group_judge import GroupJudge
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_another_process_tells_the_same_history_of_groups() -> None:
     assert trace_of(27, hash_seed=1) == trace_of(27, hash_seed=2)
 
@@ -25,7 +25,7 @@ def have_both_kinds_of_member(worlds: list[ClusterWorld]) -> bool:
     return {site.kind for world in worlds for site in world.groups.sites} == {ClassicMember, ConsumerMember}
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_world_with_groups_has_what_its_seeds_are_for() -> None:
     events = ("will be killed, and is heard late", "serves in epoch 2", "coordinator/group-0 is killed", "crashed")
     worlds = worlds_with(events, first=11, step=GROUPS, least=20, until=have_both_kinds_of_member)

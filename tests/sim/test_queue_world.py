@@ -22,13 +22,17 @@ REACHED = {
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(SEEDS_TIMEOUT_S)
-def test_no_seed_breaks_a_rule_of_queues() -> None:
-    report = run_until_reached(QueueWorld, SEEDS, REACHED | FAULTS)
+@pytest.mark.parametrize(
+    ("seeds", "events"),
+    [(12, set()), pytest.param(SEEDS, REACHED | FAULTS, marks=pytest.mark.release)],
+    ids=["few", "all events"],
+)
+def test_no_seed_breaks_a_rule_of_queues(seeds: int, events: set[str]) -> None:
+    report = run_until_reached(QueueWorld, seeds, events)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
-    assert report.gateways["finished"] > 5 * SEEDS
-    assert REACHED - set(report.gateways) == set()
-    assert FAULTS - set(report.faults) == set()
+    assert report.gateways["finished"] > 5 * seeds
+    assert events - {*report.gateways, *report.faults} == set()
 
 
 @pytest.mark.parametrize("seed", [1, pytest.param(3, marks=pytest.mark.second_tier)])

@@ -29,7 +29,7 @@ def test_a_replay_that_is_away_for_one_sample_before_a_new_coordinator_knows_its
     assert not list(judge([893]))
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_each_life_is_judged_rightly():
     assert not list(judge(seed for seed in range(len(LIVES)) if seed % 9))
 

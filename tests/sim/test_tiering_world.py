@@ -31,13 +31,17 @@ REACHED = {
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(SEEDS_TIMEOUT_S)
-def test_no_seed_breaks_a_rule_of_tiered_storage() -> None:
-    report = run_until_reached(TieringWorld, SEEDS, REACHED | FAULTS)
+@pytest.mark.parametrize(
+    ("seeds", "events"),
+    [(12, set()), pytest.param(SEEDS, REACHED | FAULTS, marks=pytest.mark.release)],
+    ids=["few", "all events"],
+)
+def test_no_seed_breaks_a_rule_of_tiered_storage(seeds: int, events: set[str]) -> None:
+    report = run_until_reached(TieringWorld, seeds, events)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
-    assert report.gateways["chunk recorded"] > 5 * SEEDS
-    assert REACHED - set(report.gateways) == set()
-    assert FAULTS - set(report.faults) == set()
+    assert report.gateways["chunk recorded"] > 5 * seeds
+    assert events - {*report.gateways, *report.faults} == set()
 
 
 def test_one_seed_keeps_the_rules_and_is_one_history() -> None:

@@ -16,13 +16,17 @@ REACHED = {"aborted", "refused", "fenced", "returned", "late request"}
 
 @pytest.mark.second_tier
 @pytest.mark.timeout(SEEDS_TIMEOUT_S)
-def test_no_seed_breaks_a_rule_of_transactions() -> None:
-    report = run_until_reached(TransactionWorld, SEEDS, REACHED | FAULTS)
+@pytest.mark.parametrize(
+    ("seeds", "events"),
+    [(12, set()), pytest.param(SEEDS, REACHED | FAULTS, marks=pytest.mark.release)],
+    ids=["few", "all events"],
+)
+def test_no_seed_breaks_a_rule_of_transactions(seeds: int, events: set[str]) -> None:
+    report = run_until_reached(TransactionWorld, seeds, events)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
-    assert report.gateways["committed"] > SEEDS
-    assert REACHED - set(report.gateways) == set()
-    assert FAULTS - set(report.faults) == set()
+    assert report.gateways["committed"] > seeds
+    assert events - {*report.gateways, *report.faults} == set()
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2, 3, 20])

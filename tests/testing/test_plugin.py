@@ -133,7 +133,7 @@ def test_each_worker_of_xdist_has_a_broker_of_its_own(pytester: pytest.Pytester)
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("workers", [[], ["-n", "1"]], ids=["alone", "xdist"])
+@pytest.mark.parametrize("workers", [[], pytest.param(["-n", "1"], marks=pytest.mark.release)], ids=["alone", "xdist"])
 def test_a_failure_brings_log_topics_and_actors(pytester: pytest.Pytester, workers: list[str]) -> None:
     pytester.makepyfile(
         """

@@ -89,6 +89,7 @@ def await_problem(site: Served, problem: str) -> None:
     until(lambda: problem in site.attempt("cluster", "health").stdout, WAIT_S, problem)
 
 
+@pytest.mark.release
 def test_a_segment_is_repaired_before_its_upload_and_recover_keeps_both_tiers(tmp_path: Path, store: Path) -> None:
     with served(tmp_path, "ab", f'{PATIENT}[tiering]\nurl = "file://{store}"\n', voters=2) as site:
         fill(site)

@@ -59,7 +59,7 @@ def test_a_node_whose_port_refuses_is_fenced_well_before_its_session_is_over(
     run(test)
 
 
-@pytest.mark.second_tier
+@pytest.mark.release
 def test_a_leader_whose_host_says_that_it_has_ended_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
