@@ -128,7 +128,7 @@ def test_a_form_reads_a_time_in_the_browsers_zone_and_takes_an_age(users: Users,
 def test_the_page_the_command_and_the_finding_name_a_members_instance(users: Users, page: Page) -> None:
     users.admin.create_topic("paid", partitions=1)
     with users.root.consume("paid", group="pay", group_instance_id="pay.web1.2") as consumer:
-        until(lambda: consumer.poll(0.1) or users.admin.group("pay").state == "Stable", WITHIN_S, "the member")
+        until(lambda: consumer.poll(0.1) or consumer.assignment, WITHIN_S, "the member")
         visit(page, "group?name=pay")
         size = page.viewport_size
         page.set_viewport_size(PHONE)
