@@ -277,7 +277,7 @@ containers: install ## build the image, and run it under Podman and a kubelet (n
 	$(PY) -m tests.deploy.containers $(PARTS)
 
 .PHONY: deploying
-deploying: install ## try the generated deployments with systemd and Ansible, in namespaces (needs root)
+deploying: install ## try the generated deployments with systemd and Ansible, in namespaces (needs root and ansible-playbook)
 	$(PY) -m pytest -rs tests/deploy/trial.py
 
 .PHONY: securing
