@@ -65,13 +65,26 @@ def make_safe_queue(client, worker=None):
     return f"dlq.{name}"
 
 
+def reject_a_record(client, worker):
+    """Returns the topic of the group's dead letters."""
+
+    def reject(record):
+        raise logeion.RejectError("bad")
+
+    name = jobs(client, [b"a"])
+    with worker.consume(name, group=name, until="end") as consumer:
+        consumer.run(reject, concurrency=1)
+    return f"dlq.{name}"
+
+
 @pytest.mark.release
-def test_a_worker_that_may_not_describe_the_cluster_leaves_the_default():
+def test_a_worker_that_may_not_describe_the_cluster_leaves_the_default_unless_the_broker_makes_the_topic():
     with logeion.testing.secured_broker() as secured, logeion.connect(**secured.admin) as admin:
-        assert own_retention(admin, make_safe_queue(admin)) == 90 * DAY
+        assert own_retention(admin, reject_a_record(admin, admin)) == 90 * DAY
         admin.admin.create_acls([logeion.Acl("worker", "all", kind, "*") for kind in ("topic", "group")])
         with logeion.connect(**secured.user("worker")) as worker:
-            assert own_retention(admin, make_safe_queue(admin, worker)) is None
+            assert own_retention(admin, reject_a_record(admin, worker)) is None
+            assert own_retention(admin, make_safe_queue(admin, worker)) == 90 * DAY
 
 
 def check_cluster_that_keeps_30_days(bootstrap, folder):

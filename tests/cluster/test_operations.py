@@ -10,8 +10,9 @@ import time
 from collections.abc import Iterator, Sequence
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Producer
 
+import logeion
 from logeion.wire import apis
 from tests.harness.polling import until
 from tests.harness.served import Served, served
@@ -62,20 +63,9 @@ def send(cluster: Served, topic: str, values: Sequence[bytes], partition: int = 
 
 
 def values(cluster: Served, topic: str) -> list[bytes]:
-    """All that can be read of partition 0 now."""
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "none", "log_level": 3})
-    where = TopicPartition(topic, 0)
-    _, end = until(lambda: consumer.get_watermark_offsets(where, timeout=30), 30)
-    consumer.assign([TopicPartition(topic, 0, 0)])
-    found: list[bytes] = []
-
-    def more() -> bool:
-        found.extend(message.value() or b"" for message in consumer.consume(100, 0.2) if message.error() is None)
-        return len(found) >= end
-
-    until(more, 20, f"{end} records of {topic}")
-    consumer.close()
-    return found
+    """All that can be read now. Not with librdkafka, whose query of the end fails while the leader moves."""
+    with logeion.connect(cluster.bootstrap) as client, client.consume(topic, until="end") as consumer:
+        return [record.value for record in consumer]
 
 
 def leads(cluster: Served, topic: str, node: int) -> None:

@@ -61,7 +61,7 @@ def test_an_old_topic_is_tiered_after_an_upgrade_and_keeps_its_start_when_a_node
         )
 
         off = ("--set=remote.storage.enable=false", "--set=remote.log.delete.on.disable=true")
-        cluster.ask("topic", "config", "t", *off)
+        cluster.ask("topic", "config", "t", *off, "--yes")
         shows("start", 1)
         cluster.wait_healthy()
         assert not [path for path in (tmp_path / "store").rglob("*") if path.is_file() and path.stat().st_size]
