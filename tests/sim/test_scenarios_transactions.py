@@ -12,6 +12,7 @@ from tests.sim.stage import FAR, Stage
 from tests.sim.transaction_clients import PRODUCE, Caller, Producer, Reader, Refused, _produce_code
 from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.cluster_judge import Truth
+from tests.sim.world.disk import Killed
 from tests.sim.world.world import TOPIC
 
 
@@ -189,4 +190,23 @@ def test_a_long_transaction_holds_readers_back_across_a_restart_and_its_abort_is
     stage.leader()
     stage.read()
     long.abort()
+    stage.finish()
+
+
+def test_a_reader_may_pass_an_abort_whose_leader_was_killed_in_the_step_that_committed_it() -> None:
+    stage = TransactionStage()
+    client, leader, reader = Client(stage), stage.leader(), Reader(stage, "reader")
+    client.open()
+    stepped = leader.stepped
+
+    def die_at_the_marker() -> None:
+        if leader.log.high_watermark == 2:
+            raise Killed
+        stepped()
+
+    leader.stepped = die_at_the_marker
+    reader.begin(reader._fetch(stage.truth, 0, 10_000, []))
+    stage.pause(0.02)  # the fetch now waits in the Gateway
+    client.abort()
+    stage.wait(lambda: reader.done and not leader.alive)
     stage.finish()

@@ -190,6 +190,9 @@ class PartitionProcess(LogProcess):
         body = self.bodies.pop((lane, request), None) if request else None
         if body is not None:
             self._answers(message, *body)
+        elif isinstance(message, m.Advanced):
+            # Readers learn the new watermark even if a kill comes before the end of this step.
+            self.look_again()
         elif isinstance(message, m.LogFetched) and message.diverging_epoch >= 0:
             self.world.diverged(self, lane.port)
         elif isinstance(message, m.AlterPartition):
