@@ -17,6 +17,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from . import instance
+from .forks import stand_still_in_child_of
 
 # The time that a process has to end by itself, or to replace the reader. Its exit may flush for 10 s.
 GRACE_S = 15.0
@@ -89,7 +90,14 @@ def _install_crash_hooks(pid: int) -> None:
         of_thread(ended)
 
     sys.excepthook, threading.excepthook = main_excepthook, thread_excepthook
-    threading.Thread(target=_watch_for_crashes, name="logeion-crashes", daemon=True).start()
+    threading.Thread(target=_watch_for_crashes, args=(pid,), name="logeion-crashes", daemon=True).start()
+
+
+def _is_alive(reader: Reader) -> bool:
+    """gevent replaces the class of threads, and ``is_alive`` raises an error for a greenlet that has ended."""
+    if isinstance(reader, asyncio.Future):
+        return not reader.done()
+    return reader in threading.enumerate() and reader.is_alive()
 
 
 def _groups_without_reader() -> set[str]:
@@ -97,17 +105,18 @@ def _groups_without_reader() -> set[str]:
     groups = set(_failed)
     for reference in _groups.keyrefs():
         reader = reference()
-        if reader is not None and (reader.is_alive() if isinstance(reader, threading.Thread) else not reader.done()):
+        if reader is not None and _is_alive(reader):
             groups -= _groups[reader]
     return groups
 
 
-def _watch_for_crashes() -> None:
+def _watch_for_crashes(pid: int) -> None:
     """Reports a group at the second look: most processes end by themselves right after a crash."""
     seen: set[str] = set()
     reported: dict[str, instance.Progress] = {}
     while True:
         time.sleep(LOOK_S)
+        stand_still_in_child_of(pid)
         unread = _groups_without_reader()
         for group in reported.keys() - unread:
             reported.pop(group).close()

@@ -12,6 +12,7 @@ from collections import deque
 from typing import NamedTuple
 
 from . import instance, telemetry, troubles
+from .forks import stand_still_in_child_of
 
 # The pause between two samples, and the number of pauses over which rates are averaged.
 PAUSE_S, PAUSES = 1.0, 5
@@ -85,8 +86,10 @@ class Reporter:
 
     def run(self) -> None:
         """Reports until the process ends."""
+        pid = os.getpid()
         while True:
             time.sleep(PAUSE_S)
+            stand_still_in_child_of(pid)
             self.write_report(time.monotonic())
 
     def write_report(self, now: float, *, last: bool = False) -> None:

@@ -53,6 +53,16 @@ def register_for_fork(client: Forked) -> None:
     _all.add(client)
 
 
+def stand_still_in_child_of(pid: int) -> None:
+    """Never returns in a forked child of that process. A background thread calls it each time that it wakes.
+
+    Under gevent a thread is a greenlet, which survives a fork. It may not end there either: Python has forgotten the
+    thread, and would print a KeyError.
+    """
+    if os.getpid() != pid:
+        threading.Event().wait()
+
+
 def used_after_fork_error() -> ClosedError:
     """The error of every call of the parent's client in a forked child."""
     return ClosedError(

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import clock
-from .forks import skips_exit_handlers
+from .forks import skips_exit_handlers, stand_still_in_child_of
 from .process_end import EXIT_CODE, die_after_main_thread, die_now
 
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -74,6 +74,7 @@ class Watch:
         self._is_default_restored = False
         self._first_at: dict[str, float] = {}  # by who has seen the signal
         self._is_interrupt_due = self._is_own_signal_unread = False
+        self._pid = os.getpid()
         self._reader, self._writer = socket.socketpair()
         self._writer.setblocking(False)
         self.thread: threading.Thread = threading.Thread(
@@ -143,7 +144,8 @@ class Watch:
             numbers = self._reader.recv(256)
         except TimeoutError:
             return True
-        except OSError:  # a forked child has closed the sockets, and under gevent it has this thread too
+        except OSError:  # the sockets are closed, as in a forked child
+            stand_still_in_child_of(self._pid)
             sys.exit()
         for number in numbers:
             if number == signal.SIGINT and self.is_signalled:
@@ -257,8 +259,10 @@ def is_main_thread() -> bool:
 
 def _is_running(owner: Owner | None) -> bool:
     """A pool's thread that waits for its next call counts as ended."""
-    if not isinstance(owner, threading.Thread):
-        return owner is not None and not owner.done() and owner.get_loop().is_running()
+    if owner is None:
+        return False
+    if isinstance(owner, asyncio.Future):  # gevent replaces the class of threads
+        return not owner.done() and owner.get_loop().is_running()
     frame = sys._current_frames().get(owner.ident or 0)
     is_idle = frame and (frame.f_globals.get("__name__"), frame.f_code.co_name) == POOL_WORKER
     return not is_idle and owner in threading.enumerate()

@@ -10,8 +10,9 @@ import asyncio
 import os
 import selectors
 import sys
-import threading
 from typing import Any
+
+from ..forks import stand_still_in_child_of
 
 
 def is_gevent_patched() -> bool:
@@ -21,14 +22,13 @@ def is_gevent_patched() -> bool:
 
 
 def new_loop() -> asyncio.AbstractEventLoop:
-    """A loop that waits by gevent's selector, and stands still in a forked child. Greenlets survive a fork."""
+    """A loop that waits by gevent's selector, and stands still in a forked child."""
     pid = os.getpid()
 
     class Selector(selectors.DefaultSelector):
         def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
             events = super().select(timeout)
-            if os.getpid() != pid:
-                threading.Event().wait()
+            stand_still_in_child_of(pid)
             return events
 
     return asyncio.SelectorEventLoop(Selector())

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import threading
 
 from .. import clock, instance, telemetry, troubles
 from ..crashes import GRACE_S, LOOK_S
+from ..forks import stand_still_in_child_of
 from .machine import WorkerMachine
 
 # A restart interrupts healthy jobs too. So a worker that still runs them gets more time than ``GRACE_S``.
@@ -32,9 +34,10 @@ class LongJobs:
 def report_hangs(machine: WorkerMachine, group: str, closed: threading.Event) -> None:
     """Reports the oldest hanging job until ``closed`` is set. The job's end withdraws the report."""
     reports: dict[str, instance.Progress] = {}
-    long_jobs = LongJobs()
+    long_jobs, pid = LongJobs(), os.getpid()
     with troubles.watch_wait("job_s") as wait:
         while not closed.wait(LOOK_S):
+            stand_still_in_child_of(pid)
             ended = sum(count for labels, count in telemetry.JOBS.read_samples().items() if labels[0] == group)
             wait.since = long_jobs.find_unusual_start(machine.find_oldest_start(), ended, clock.now())
             lock, is_stuck = machine.find_hanging_job(clock.now())

@@ -273,6 +273,8 @@ if "other-consumers" in options:
     endless = asyncio.new_event_loop()
     threading.Thread(target=endless.run_forever, daemon=True).start()
     asyncio.run_coroutine_threadsafe(serve("loop", f"{topic}-5"), endless)
+if "other-greenlet" in options:
+    sys.modules["gevent"].spawn(run_blocking, "loop", f"{topic}-2")
 if "own-handler" in options:
     signal.signal(signal.SIGTERM, lambda *_: (say("own handler"), os._exit(7)))
 if "other-thread" in options:

@@ -58,6 +58,30 @@ with logeion.connect(bootstrap) as client:
         if record.value == b"child":
             break
 """
+WATCHED_WORKER = """
+from gevent import monkey
+monkey.patch_all()
+import os, sys, threading, time
+import gevent, logeion
+
+WATCHES, called = {"write_report", "find_hanging_job", "_groups_without_reader"}, set()
+bootstrap, topic = sys.argv[1:3]
+with logeion.connect(bootstrap) as client, client.queue(topic, group=topic) as jobs:
+    def read():
+        with client.consume(topic, group=topic + "-once") as records:
+            return records.poll(60), threading.current_thread()
+    ended_reader = gevent.spawn(read).get()
+    for job in jobs:
+        child = os.fork()
+        sys.setprofile(lambda frame, *_: called.add(frame.f_code.co_name))
+        time.sleep(1.5)  # each watch looks once a second, and gevent's timers come in their order
+        if not child:
+            print("child", len(WATCHES & called), flush=True)
+            os._exit(0)
+        os.waitpid(child, 0)
+        print("parent", len(WATCHES & called))
+        break
+"""
 PROCESSOR = """
 import ctypes, multiprocessing, os, signal, sys, time
 from logeion import Topic, streams
@@ -101,6 +125,13 @@ def run(program, folder, bootstrap, *arguments):
 def test_django_queries_under_gevent_beside_a_client_and_after_a_fork(bootstrap, tmp_path, order):
     done = run(DJANGO, tmp_path, bootstrap, order)
     assert (done.returncode, done.stdout.split()) == (0, ["first", *3 * ["request"], "child"]), done.stderr
+
+
+def test_under_gevent_a_forked_child_runs_none_of_its_parents_watches(bootstrap, tmp_path, monkeypatch):
+    monkeypatch.setenv("LOGEION_INSTANCE", "worker.host.0")
+    monkeypatch.setenv("LOGEION_PROGRESS", str(tmp_path / "progress"))
+    done = run(WATCHED_WORKER, tmp_path, bootstrap)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "child 0\nparent 3\n", "")
 
 
 def test_sigterm_ends_the_children_of_a_handler_at_once_and_the_processor_after_its_commit(bootstrap, tmp_path):

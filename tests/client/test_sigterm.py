@@ -181,6 +181,16 @@ def test_a_stop_waits_for_the_jobs_of_a_queues_other_threads(start, client, topi
     until(lambda: client.admin.queue_backlog(topic)[topic, 0].lag == 0, 30)
 
 
+def test_the_consumer_of_another_greenlet_commits_and_leaves_its_block(start, client, topic):
+    program = start("loop", "other-greenlet", before=["-c", GEVENT])
+    program.wait_for("began 0", 2)
+    program.process.terminate()
+    program.wait_for("stopped")
+    assert (program.finish(), program.log, program.lines.count("left")) == (TERMINATED, "", 2)
+    for group in (topic, f"{topic}-2"):
+        assert client.admin.group_offsets(group) == {(topic, 0): 1} and not client.admin.group(group).members
+
+
 def test_the_consumers_of_other_threads_and_event_loops_commit_and_leave_their_blocks(start, client, topic):
     program = start("loop", "other-consumers")
     program.wait_for("began 0", 5)
