@@ -18,6 +18,7 @@ from weakref import WeakKeyDictionary
 
 from . import instance
 from .forks import stand_still_in_child_of
+from .process_end import has_main_thread_ended
 
 # The time that a process has to end by itself, or to replace the reader. Its exit may flush for 10 s.
 GRACE_S = 15.0
@@ -97,7 +98,7 @@ def _is_alive(reader: Reader) -> bool:
     """gevent replaces the class of threads, and ``is_alive`` raises an error for a greenlet that has ended."""
     if isinstance(reader, asyncio.Future):
         return not reader.done()
-    return reader in threading.enumerate() and reader.is_alive()
+    return not has_main_thread_ended() if reader is threading.main_thread() else reader in threading.enumerate()
 
 
 def _groups_without_reader() -> set[str]:

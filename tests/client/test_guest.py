@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import sys
@@ -116,9 +117,9 @@ def topic_with_a_record(bootstrap):
     return name
 
 
-def run(program, folder, bootstrap, *arguments):
+def run(program, folder, bootstrap, *arguments, env=None):
     command = [sys.executable, "-c", program, bootstrap, topic_with_a_record(bootstrap), *arguments]
-    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=200)
+    return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=200)
 
 
 @pytest.mark.parametrize("order", ["patch", "preload"])
@@ -127,10 +128,9 @@ def test_django_queries_under_gevent_beside_a_client_and_after_a_fork(bootstrap,
     assert (done.returncode, done.stdout.split()) == (0, ["first", *3 * ["request"], "child"]), done.stderr
 
 
-def test_under_gevent_a_forked_child_runs_none_of_its_parents_watches(bootstrap, tmp_path, monkeypatch):
-    monkeypatch.setenv("LOGEION_INSTANCE", "worker.host.0")
-    monkeypatch.setenv("LOGEION_PROGRESS", str(tmp_path / "progress"))
-    done = run(WATCHED_WORKER, tmp_path, bootstrap)
+def test_under_gevent_a_forked_child_runs_none_of_its_parents_watches(bootstrap, tmp_path):
+    runner = {"LOGEION_INSTANCE": "worker.host.0", "LOGEION_PROGRESS": "progress"}
+    done = run(WATCHED_WORKER, tmp_path, bootstrap, env=os.environ | runner)
     assert (done.returncode, done.stdout, done.stderr) == (0, "child 0\nparent 3\n", "")
 
 

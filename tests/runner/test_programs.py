@@ -71,6 +71,15 @@ while not os.path.exists("crash"):
     time.sleep(0.05)
 raise RuntimeError
 """
+CRASHING_UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import threading, time
+from logeion.client import crashes
+threading.Thread(target=time.sleep, args=[3600]).start()
+crashes.register_reader("main")
+raise RuntimeError
+"""
 BEGIN_TOGETHER = """
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -118,6 +127,16 @@ def test_a_crashed_reader_counts_as_hung_until_another_takes_over(broker, client
             assert next(reports) == done("thread")
             (tmp_path / "crash").touch()
             assert next(reports) == hung("main")
+        finally:
+            program.kill()
+
+
+def test_under_gevent_a_crashed_main_thread_counts_as_hung(tmp_path):
+    (pipe := tmp_path / "pipe").touch()
+    environment = os.environ | {"LOGEION_INSTANCE": "job.here.0", "LOGEION_PROGRESS": str(pipe)}
+    with subprocess.Popen(python(CRASHING_UNDER_GEVENT), env=environment) as program:
+        try:
+            until(lambda: "alive 15.000 the reader of group main has crashed" in pipe.read_text(), READY_S)
         finally:
             program.kill()
 
