@@ -200,7 +200,7 @@ class Visitor(Caller):
         """Returns whether it is answered."""
         if not await self._reach():
             return False
-        truth, end, newest = self.truth, self.truth.end, self.world.judge.truths.get(self.key)
+        truth, end = self.truth, self.truth.end
         asked = apis.ListOffsetsPartition(
             partition_index=self.key[1], current_leader_epoch=self._epoch, timestamp=timestamp
         )
@@ -214,8 +214,8 @@ class Visitor(Caller):
         try:
             self.world.tiers.found(self.truth, timestamp, result.offset, end if truth is self.truth else 0)
         except Violated:
-            # A leader that was elected uncleanly while the search waited answers from its own records.
-            if (later := self.world.judge.truths.get(self.key)) is None or later is newest:
+            # A search waits for the node's newest leader. After an unclean election, that one has other records.
+            if (later := self.world.judge.truths.get(self.key)) is None or later is truth:
                 raise
             self.world.tiers.found(later, timestamp, result.offset, 0)
         if timestamp != EARLIEST and 0 <= result.offset < self.world.first_segment(self._node, truth):
