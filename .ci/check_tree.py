@@ -121,7 +121,6 @@ def commit_faults(files: list[Path]) -> Iterator[str]:
     for name in files:
         if name.suffix == ".md":
             text = FENCE.sub("", (ROOT / name).read_text(encoding="utf-8"))
-            text = re.sub(r"(?s)<!-- figures: .*?<!-- /figures -->|The tables name commits .*?\n\n", "", text)
             for commit in sorted(set(COMMIT.findall(text))):
                 if run_git("merge-base", "--is-ancestor", commit, "HEAD").returncode:
                     yield f"{name}: no commit {commit} in the history"
