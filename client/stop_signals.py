@@ -54,6 +54,14 @@ def _watch_to_exit_by(error: BaseException | None) -> Watch | None:
     return watch
 
 
+def _make_exit() -> SystemExit:
+    """gevent raises a greenlet's SystemExit again in the main one, which may still work. It keeps a GreenletExit."""
+    if (gevent := sys.modules.get("gevent")) is None or is_main_thread():
+        return SystemExit(EXIT_CODE)
+    kind: type[SystemExit] = type("SystemExit", (SystemExit, gevent.GreenletExit), {})
+    return kind(EXIT_CODE)
+
+
 class _Block:
     """The time of some work, for ``with`` or ``async with``. After SIGTERM its end begins the exit."""
 
@@ -77,7 +85,7 @@ class _Block:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if (watch := self._leave(error)) is not None:
             watch.wait_for_other_work()
-            raise SystemExit(EXIT_CODE) from None
+            raise _make_exit() from None
 
     async def __aenter__(self) -> None:
         self._work.loop = asyncio.get_running_loop()

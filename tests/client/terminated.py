@@ -75,6 +75,8 @@ def handle(record, connection=None):
     say("began", record.offset)
     while not os.path.exists("go"):
         time.sleep(0.01)
+    if "other-greenlet" in options and sigterm_watch.is_main_thread():
+        other_greenlet.join()
     if "looks-up" in options:
         with logeion.connect(bootstrap) as client:
             say("found", len(list(client.consume(topic, until="end"))))
@@ -274,7 +276,7 @@ if "other-consumers" in options:
     threading.Thread(target=endless.run_forever, daemon=True).start()
     asyncio.run_coroutine_threadsafe(serve("loop", f"{topic}-5"), endless)
 if "other-greenlet" in options:
-    sys.modules["gevent"].spawn(run_blocking, "loop", f"{topic}-2")
+    other_greenlet = sys.modules["gevent"].spawn(run_blocking, "loop", f"{topic}-2")
 if "own-handler" in options:
     signal.signal(signal.SIGTERM, lambda *_: (say("own handler"), os._exit(7)))
 if "other-thread" in options:

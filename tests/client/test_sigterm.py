@@ -181,7 +181,7 @@ def test_a_stop_waits_for_the_jobs_of_a_queues_other_threads(start, client, topi
     until(lambda: client.admin.queue_backlog(topic)[topic, 0].lag == 0, 30)
 
 
-def test_the_consumer_of_another_greenlet_commits_and_leaves_its_block(start, client, topic):
+def test_another_greenlet_commits_and_leaves_and_its_exit_does_not_interrupt_the_main_one(start, client, topic):
     program = start("loop", "other-greenlet", before=["-c", GEVENT])
     program.wait_for("began 0", 2)
     program.process.terminate()
