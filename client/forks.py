@@ -48,6 +48,12 @@ def skips_exit_handlers() -> bool:
     return _headless and (parent is None or parent.pid != _parent)
 
 
+def is_gevent_patched() -> bool:
+    """Whether gevent has made threads greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
 def register_for_fork(client: Forked) -> None:
     """Registers an object: its ``forked`` is called in a forked child."""
     _all.add(client)

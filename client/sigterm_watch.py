@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import clock
-from .forks import skips_exit_handlers, stand_still_in_child_of
+from .forks import is_gevent_patched, skips_exit_handlers, stand_still_in_child_of
 from .process_end import EXIT_CODE, die_after_main_thread, die_now
 
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -183,7 +183,7 @@ class Watch:
                 work.abandon()
         if self.is_main_exiting or any(work.is_in_main_thread and work.abandon for work in works):
             return
-        if (monkey := sys.modules.get("gevent.monkey")) is not None and monkey.is_module_patched("threading"):
+        if is_gevent_patched():
             gevent = sys.modules["gevent"]  # a signal's handler would run in this greenlet
             gevent.kill(gevent.get_hub().parent, SystemExit(EXIT_CODE))
         elif has_sigterm():

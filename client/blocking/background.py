@@ -19,6 +19,7 @@ from typing import Any, Protocol, runtime_checkable
 from .. import clock
 from ..errors import CallbackWaitError, ClosedError
 from ..forks import (
+    is_gevent_patched,
     not_picklable_error,
     register_for_fork,
     skips_exit_handlers,
@@ -137,7 +138,7 @@ class Background:
     """An event loop in a daemon thread. It runs until the process ends."""
 
     def __init__(self) -> None:
-        self.loop: asyncio.AbstractEventLoop = greenlets.new_loop() if greenlets.is_gevent_patched() else _new_loop()
+        self.loop: asyncio.AbstractEventLoop = greenlets.new_loop() if is_gevent_patched() else _new_loop()
         clock.use_unfrozen_clock(self.loop)
         self.pid: int = os.getpid()
         self.thread: threading.Thread = threading.Thread(
@@ -224,7 +225,7 @@ class Background:
                 self.loop.close()  # ends the idle threads of its executor
 
     def _run_event_loop(self) -> None:
-        if greenlets.is_gevent_patched():
+        if is_gevent_patched():
             greenlets.isolate_loop_in_greenlet()
         while True:
             try:

@@ -15,12 +15,6 @@ from typing import Any
 from ..forks import stand_still_in_child_of
 
 
-def is_gevent_patched() -> bool:
-    """Whether gevent has made threads greenlets."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
-
-
 def new_loop() -> asyncio.AbstractEventLoop:
     """A loop that waits by gevent's selector, and stands still in a forked child."""
     pid = os.getpid()
