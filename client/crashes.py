@@ -18,7 +18,6 @@ from weakref import WeakKeyDictionary
 
 from . import instance
 from .forks import stand_still_in_child_of
-from .process_end import has_main_thread_ended
 
 # The time that a process has to end by itself, or to replace the reader. Its exit may flush for 10 s.
 GRACE_S = 15.0
@@ -84,6 +83,9 @@ def _install_crash_hooks(pid: int) -> None:
 
     def main_excepthook(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
         on_exception_raised(error)
+        # The main thread looks alive while Python waits for a pool, or under gevent for any thread.
+        if error is getattr(sys, "last_exc", None):  # else the program has called the hook, and goes on
+            _groups.pop(threading.main_thread(), None)
         of_main(kind, error, traceback)
 
     def thread_excepthook(ended: threading.ExceptHookArgs) -> None:
@@ -98,7 +100,7 @@ def _is_alive(reader: Reader) -> bool:
     """gevent replaces the class of threads, and ``is_alive`` raises an error for a greenlet that has ended."""
     if isinstance(reader, asyncio.Future):
         return not reader.done()
-    return not has_main_thread_ended() if reader is threading.main_thread() else reader in threading.enumerate()
+    return reader in threading.enumerate() and reader.is_alive()
 
 
 def _groups_without_reader() -> set[str]:

@@ -25,11 +25,6 @@ _threading: Any = threading
 _dying: set[int] = set()
 
 
-def has_main_thread_ended() -> bool:
-    """Under gevent, ``is_alive`` is true of the main thread while Python waits for the other threads."""
-    return bool(_threading._SHUTTING_DOWN)
-
-
 def die_now() -> NoReturn:
     """Ends the process by SIGTERM, without clean-up. Any thread may call it."""
     try:

@@ -71,14 +71,49 @@ while not os.path.exists("crash"):
     time.sleep(0.05)
 raise RuntimeError
 """
-CRASHING_UNDER_GEVENT = """
-from gevent import monkey
-monkey.patch_all()
-import threading, time
+CRASHING_BESIDE_A_POOL = """
+import time
+from concurrent.futures import ThreadPoolExecutor
 from logeion.client import crashes
-threading.Thread(target=time.sleep, args=[3600]).start()
+ThreadPoolExecutor().submit(time.sleep, 3600)
 crashes.register_reader("main")
 raise RuntimeError
+"""
+CATCHING = """
+import os, sys, threading
+from concurrent.futures import ThreadPoolExecutor
+from logeion.client import crashes
+
+def crash(group):
+    crashes.register_reader(group)
+    raise RuntimeError
+
+def catch():
+    crashes.register_reader("caught")
+    crashes.on_exception_raised(RuntimeError())
+
+def serve():
+    for line in sys.stdin:
+        threading.Thread(target=crash, args=[line.strip()]).start()
+    os._exit(0)
+
+def fork_late():
+    threading.main_thread().join()
+    if os.fork():
+        return os.wait()
+    catch()
+    serve()
+
+match sys.argv[1]:
+    case "waits-for-a-pool":
+        catch()
+        ThreadPoolExecutor().submit(serve)
+    case "calls-the-hook":
+        catch()
+        sys.excepthook(RuntimeError, RuntimeError(), None)
+        serve()
+    case "is-forked-late":
+        threading.Thread(target=fork_late).start()
 """
 BEGIN_TOGETHER = """
 import threading
@@ -131,14 +166,30 @@ def test_a_crashed_reader_counts_as_hung_until_another_takes_over(broker, client
             program.kill()
 
 
-def test_under_gevent_a_crashed_main_thread_counts_as_hung(tmp_path):
+@pytest.mark.parametrize("patch", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"])
+def test_a_crashed_main_thread_counts_as_hung_while_python_waits_for_a_pool(tmp_path, patch):
     (pipe := tmp_path / "pipe").touch()
     environment = os.environ | {"LOGEION_INSTANCE": "job.here.0", "LOGEION_PROGRESS": str(pipe)}
-    with subprocess.Popen(python(CRASHING_UNDER_GEVENT), env=environment) as program:
+    with subprocess.Popen(python(patch + CRASHING_BESIDE_A_POOL), env=environment) as program:
         try:
             until(lambda: "alive 15.000 the reader of group main has crashed" in pipe.read_text(), READY_S)
         finally:
             program.kill()
+
+
+@pytest.mark.parametrize("way", ["waits-for-a-pool", "calls-the-hook", "is-forked-late"])
+def test_an_exception_that_the_main_thread_has_caught_is_no_crash(tmp_path, way):
+    os.mkfifo(tmp_path / "pipe")
+    environment = os.environ | {"LOGEION_INSTANCE": "job.here.0", "LOGEION_PROGRESS": str(tmp_path / "pipe")}
+    command = [*python(CATCHING), way]
+    with (
+        open(os.open(tmp_path / "pipe", os.O_RDWR)) as pipe,
+        subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, text=True) as program,
+    ):
+        reports = (line for line in pipe if line.startswith("alive"))
+        for group in "first", "second":  # the second report shows that the first look is over
+            print(group, file=program.stdin, flush=True)
+            assert next(reports) == f"alive 15.000 the reader of group {group} has crashed\n"
 
 
 def test_a_stop_of_the_program_alone_lets_its_command_finish_and_then_ends_the_rest(broker, tmp_path):
