@@ -51,11 +51,25 @@ class Stoppable:
     owner: Callable[[], Owner | None] = lambda: None
     loop: asyncio.AbstractEventLoop | None = None
     is_in_main_thread: bool = False
+    stops_last: bool = False
 
     @property
     def is_open(self) -> bool:
         """A program may keep the iterator of a closed consumer."""
         return not self.is_closed()
+
+    @property
+    def goes_on(self) -> bool:
+        return self.is_open and (not self.is_loop or _is_running(self.owner()))
+
+    @property
+    def may_be_needed(self) -> bool:
+        """Whether the record of some other work may still wait for this one."""
+        return self.stops_last and any(not work.stops_last and work.goes_on for work in stoppables.copy())
+
+    def stop_unless_needed(self) -> None:
+        if not self.may_be_needed:
+            self.stop()
 
 
 class Watch:
@@ -122,7 +136,7 @@ class Watch:
         with contextlib.suppress(OSError):
             self._writer.send(b"\0")
         for work in stoppables.copy():
-            if work.is_loop:
+            if work.is_loop and not work.stops_last:
                 work.stop()  # the watching thread may come some records later
 
     def _count_signal(self, witness: str) -> None:
@@ -159,7 +173,10 @@ class Watch:
 
     def _read_signals_until(self, until: float) -> None:
         while (left_s := until - clock.now()) > 0:
-            self._read_signals(left_s)
+            self._read_signals(min(left_s, LOOK_S))
+            for work in stoppables.copy():
+                if work.stops_last:
+                    work.stop_unless_needed()
 
     def _keep_deadlines(self) -> None:
         while not self.is_signalled:
@@ -167,7 +184,7 @@ class Watch:
                 return
         began = clock.now()
         for work in stoppables.copy():
-            work.stop()
+            work.stop_unless_needed()
         self._read_signals_until(began + HANDLERS_S)
         self._abandon_work()
         self._read_signals_until(began + PROCESS_S)
@@ -202,7 +219,7 @@ class Watch:
         Nobody else waits for the main thread: its work may itself wait for the caller.
         """
         return not self.is_overdue and any(
-            work.is_open and (not work.is_loop or _is_running(work.owner()))
+            work.goes_on
             for work in stoppables.copy()
             if not work.is_in_main_thread or (loop is not None and work.loop is loop)
         )
@@ -281,7 +298,7 @@ def begin_work(work: Stoppable, owner: Owner) -> None:
     if work.is_in_main_thread and hasattr(signal, "pthread_sigmask"):
         _take_signal_if_default()
     if signalled_watch():
-        work.stop()
+        work.stop_unless_needed()
 
 
 def _take_signal_if_default() -> None:

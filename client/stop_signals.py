@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from .asyncio_exit import Commit, EventLoopExit
 from .errors import ClosedError
+from .forks import is_gevent_patched
 from .process_end import EXIT_CODE
 from .sigterm_watch import (
     Owner,
@@ -45,21 +46,31 @@ class LoopSource(NamedTuple):
     is_lookup: bool = False  # the loop ends by itself, and has nothing to commit
 
 
-def _watch_to_exit_by(error: BaseException | None) -> Watch | None:
+def _watch_to_exit_by(work: Stoppable, error: BaseException | None) -> Watch | None:
     """After a signal the exit replaces the work's own error, which a program may catch and retry."""
     if (watch := signalled_watch()) is None or not (error is None or isinstance(error, Exception)):
+        return None
+    if work.may_be_needed and not watch.is_overdue:
         return None
     if error is not None and not isinstance(error, ClosedError):
         log.error("an error has followed SIGTERM", exc_info=error)
     return watch
 
 
-def _make_exit() -> SystemExit:
-    """gevent raises a greenlet's SystemExit again in the main one, which may still work. It keeps a GreenletExit."""
-    if (gevent := sys.modules.get("gevent")) is None or is_main_thread():
-        return SystemExit(EXIT_CODE)
-    kind: type[SystemExit] = type("SystemExit", (SystemExit, gevent.GreenletExit), {})
-    return kind(EXIT_CODE)
+def _keep_exit_in_greenlet() -> None:
+    """gevent would raise the exit again in the main greenlet, which may still work on a record.
+
+    A GreenletExit would not do: whoever waits for the greenlet would take that for its success.
+    """
+    if not is_gevent_patched() or is_main_thread():
+        return
+    hub = sys.modules["gevent"].get_hub()
+
+    def handle_system_error(kind: object, error: BaseException, traceback: object = None) -> None:
+        if not (isinstance(error, SystemExit) and error.code == EXIT_CODE):
+            type(hub).handle_system_error(hub, kind, error, traceback)
+
+    hub.handle_system_error = handle_system_error
 
 
 class _Block:
@@ -85,7 +96,8 @@ class _Block:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if (watch := self._leave(error)) is not None:
             watch.wait_for_other_work()
-            raise _make_exit() from None
+            _keep_exit_in_greenlet()
+            raise SystemExit(EXIT_CODE) from None
 
     async def __aenter__(self) -> None:
         self._work.loop = asyncio.get_running_loop()
@@ -101,7 +113,7 @@ class _Block:
             return None
         if signalled_watch() is None:
             self._end()
-        if (watch := _watch_to_exit_by(error)) is not None:
+        if (watch := _watch_to_exit_by(self._work, error)) is not None:
             watch.begin_leaving(find_task() or threading.current_thread())
         stoppables.discard(self._work)
         return watch
@@ -110,8 +122,8 @@ class _Block:
 class StoppableLoop(_Block):
     """The block of a loop's generator. After SIGTERM the loop ends at its next step, and the block exits.
 
-    A loop that belongs to the work on another record is left alone, so that this record can finish. ``home`` is the
-    event loop of a blocking source.
+    A loop that belongs to the work on another record is left alone, so that this record can finish. A lookup in
+    another thread stops last, because such work may wait for it. ``home`` is the event loop of a blocking source.
     """
 
     def __init__(self, source: LoopSource, home: asyncio.AbstractEventLoop | None = None) -> None:
@@ -127,6 +139,7 @@ class StoppableLoop(_Block):
             is_clean_up = (watch := signalled_watch()) is not None and owner in watch.leaving
             if is_clean_up or outer_loops:
                 return
+            self._work.stops_last = not is_main_thread()
         _begun_loops.set(tuple(map(weakref.ref, [*outer_loops, self._work])))
         self._work.stop = partial(self._source.stop, self._home or asyncio.get_running_loop())
         super()._begin(owner)

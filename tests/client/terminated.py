@@ -60,6 +60,27 @@ def block():
         say("left")
 
 
+def look_up():
+    with logeion.connect(bootstrap) as client:
+        say("found", len(list(client.consume(topic, until="end"))))
+
+
+def wait_for_reply():
+    with logeion.connect(bootstrap) as client:
+        for reply in client.consume(f"{topic}-sent"):
+            return reply
+
+
+def look_up_slowly(client):
+    """Its first record lasts until the loop is stopped."""
+    with block(), client.consume(topic, until="end") as records:
+        for _ in records:
+            say("looks")
+            while not records._core.closing.refuses_reads:
+                time.sleep(0.01)
+        say("found all")
+
+
 def handle(record, connection=None):
     if "forks" in options:
         child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[3600])
@@ -77,9 +98,13 @@ def handle(record, connection=None):
         time.sleep(0.01)
     if "other-greenlet" in options and sigterm_watch.is_main_thread():
         other_greenlet.join()
+    if "needs-greenlet" in options:
+        sys.modules["gevent"].spawn(wait_for_reply).get()
     if "looks-up" in options:
-        with logeion.connect(bootstrap) as client:
-            say("found", len(list(client.consume(topic, until="end"))))
+        look_up()
+    if "looks-up-in-thread" in options:
+        (thread := threading.Thread(target=look_up)).start()
+        thread.join()
     if "fails" in options:
         raise ValueError("the handler's error")
     say("ended", record.offset)
@@ -172,6 +197,15 @@ def run_blocking(way=way, group=topic):
                 database.run_consumer(
                     client, connect_database, topic, group=topic, handler=handle, stop=stop, max_poll_records=1
                 )
+
+
+def loop_beside_lookup():
+    with logeion.connect(bootstrap) as client, ThreadPoolExecutor() as pool:
+        if "joined" in options:
+            pool.submit(look_up_slowly, client)
+        else:
+            threading.Thread(target=look_up_slowly, args=[client]).start()
+        loop_over(client, "loop", topic)
 
 
 async def serve(kind, group=topic):
@@ -285,6 +319,8 @@ if "in-thread" in options:
     threading.Thread(target=run_blocking).start()
 elif way == "uvicorn":
     asyncio.run(serve_with_uvicorn())
+elif way == "loop-beside-lookup":
+    loop_beside_lookup()
 elif way == "child":
     run_in_child()
 elif "catches" in options:

@@ -164,6 +164,29 @@ def test_the_work_on_the_last_record_can_still_read_a_topic_to_its_end(start, cl
     assert first_unfinished(client, topic, way, program.folder) == 1
 
 
+@pytest.mark.parametrize(("way", "before"), [("group", []), ("loop", []), ("loop", ["-c", GEVENT])])
+def test_that_work_can_also_read_a_topic_to_its_end_in_another_thread(start, client, topic, way, before):
+    program = start(way, "looks-up-in-thread", before=before)
+    program.terminate_in_handler()
+    assert (program.finish(), program.lines[-3:]) == (TERMINATED, ["found 3", "ended 0", "left"])
+    assert first_unfinished(client, topic, way, program.folder) == 1
+
+
+@pytest.mark.parametrize("thread", ["joined", "alone"])
+def test_a_threads_read_to_the_end_stops_after_the_last_record_of_other_work(start, thread):
+    program = start("loop-beside-lookup", thread)
+    program.wait_for("looks")
+    program.terminate_in_handler()
+    assert (program.finish(), program.log, program.lines[-2:]) == (TERMINATED, "", ["ended 0", "left"])
+
+
+def test_a_record_that_needs_the_result_of_a_stopped_greenlet_is_not_committed(start, client, topic):
+    program = start("loop", "needs-greenlet", before=["-c", GEVENT])
+    program.terminate_in_handler()
+    assert (program.finish(), program.log, "ended 0" in program.lines) == (TERMINATED, "", False)
+    assert first_unfinished(client, topic, "loop", program.folder) == 0
+
+
 def test_a_poll_in_the_body_of_a_stopped_loop_gets_no_record_and_the_body_goes_on(start, client, topic):
     program = start("loop-polls")
     program.terminate_in_handler()
