@@ -258,8 +258,8 @@ class ReplicaMachine:
         # During a handover: the newest slice, and when it replaces ``slice`` at the latest.
         self.next_slice: Slice | None = None
         self._handover_by: float | None = None
-        # The epoch of the last leader that this follower has reached.
-        self._connected_epoch = -1
+        # The epoch of the last leader that has answered. An open lane may still lead to its predecessor on that node.
+        self._reached_epoch = -1
 
     @property
     def durable_end(self) -> int:
@@ -318,7 +318,7 @@ class ReplicaMachine:
             return True
         # A leader that has only just started may have acknowledged records before this follower has reached it.
         peer = self._leader_peer()
-        return self._connected_epoch != old.leader_epoch and peer is not None and peer.port != 0
+        return self._reached_epoch != old.leader_epoch and peer is not None and peer.port != 0
 
     def _end_handover(self, effects: list[Effect], now: float) -> None:
         slice, self.next_slice, self._handover_by = self.next_slice, None, None
@@ -356,7 +356,7 @@ class ReplicaMachine:
             return [Hangup(dial)]
         effects: list[Effect] = []
         self._dialling = False
-        self.connected_now, self._connected_epoch = True, self.slice.leader_epoch
+        self.connected_now = True
         self._fetch_if_ready(effects, now)
         return effects
 
@@ -390,8 +390,8 @@ class ReplicaMachine:
         self._fetching = False
         self._answer_by = None
         effects: list[Effect] = []
+        self._reached_epoch = answer.epoch
         if answer.epoch != self.slice.leader_epoch:
-            self._connected_epoch = answer.epoch
             self._reconnect(effects, now)
         elif answer.code == OffsetOutOfRangeError.code:
             self._on_offset_out_of_range(effects, answer, now)
@@ -432,7 +432,7 @@ class ReplicaMachine:
     def on_fetch_parked(self, dial: int, message: FetchStands) -> None:
         """The leader keeps our fetch until it has records. If the leader or its host ends, the lane closes."""
         if dial == self.dial and message.epoch == self.slice.leader_epoch:
-            self._answer_by = None
+            self._answer_by, self._reached_epoch = None, message.epoch
 
     # What became of effects -----------------------------------------------------------------------------------------
 

@@ -688,9 +688,26 @@ def test_a_handover_ends_if_the_old_leader_fails(event) -> None:
     assert machine.deadline is None
 
 
-def test_a_follower_whose_lane_is_closed_already_goes_straight_to_the_new_leader() -> None:
+def test_a_lane_that_has_closed_without_an_answer_does_not_count_as_the_handover() -> None:
+    """It may have led to the leader of the epoch before, on the same node."""
     machine = follower()
     fetching(machine)
+    machine.on_disconnected(1, 1.0)
+    assert machine.on_slice_changed(part(8, leader=3, isr=[1, 2, 3]), 1.0) == [Dial(2, 1, "a", 9001)]
+
+
+@pytest.mark.parametrize(
+    "hear",
+    [
+        lambda machine: machine.on_fetch_response(1, answer(), 0, 0.5),
+        lambda machine: machine.on_fetch_parked(1, FetchStands(epoch=7)),
+    ],
+    ids=["answered", "parked"],
+)
+def test_a_follower_whose_lane_is_closed_already_goes_straight_to_the_new_leader(hear) -> None:
+    machine = follower()
+    fetching(machine)
+    hear(machine)
     machine.on_disconnected(1, 1.0)
     assert machine.on_slice_changed(part(8, leader=3, isr=[1, 2, 3]), 1.0) == [Dial(2, 3, "c", 9003)]
 
