@@ -65,6 +65,7 @@ class Observer(Component):
                 on_open=self._on_lane_opened,
                 first_s=FIRST_RETRY_S,
                 longest_s=LAST_RETRY_S,
+                has_next_peer=lambda: bool(self._left),
                 subscribe_s=SUBSCRIBE_S,
             )
         elif not wanted and self._lane is not None:

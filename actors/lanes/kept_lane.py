@@ -41,7 +41,7 @@ async def dial_until_accepted(
 class KeptLane:
     """One lane, dialled at once and again whenever it ends. ``lane`` is None while there is none.
 
-    A lane that ends at once counts as a failed attempt.
+    A lane that ends at once counts as a failed attempt. While ``has_next_peer`` is true, no pause follows one.
     """
 
     def __init__(
@@ -54,6 +54,7 @@ class KeptLane:
         on_closed: OnClosed | None = None,
         first_s: float = FIRST_S,
         longest_s: float = FIRST_S,
+        has_next_peer: Callable[[], bool] = lambda: False,
     ) -> None:
         self.lane: Lane | None = None
         self._loop = loop
@@ -62,6 +63,7 @@ class KeptLane:
         self._on_message = on_message
         self._on_closed = on_closed
         self._backoff = Backoff(first_s, longest_s)
+        self._has_next_peer = has_next_peer
         self._began = 0.0
         self._closed = False
         # There is a task only while the lane is dialled: a worker has thousands of these lanes.
@@ -80,7 +82,7 @@ class KeptLane:
             if again:
                 if self._loop.time() - self._began > self._backoff.longest_s:
                     self._backoff.reset()
-                await asyncio.sleep(self._backoff.next_delay_s())
+                await asyncio.sleep(0 if self._has_next_peer() else self._backoff.next_delay_s())
             again, self._began = True, self._loop.time()
             try:
                 lane = await self._dial(on_message=self._on_message, on_closed=self._on_lane_closed)

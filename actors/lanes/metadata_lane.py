@@ -61,6 +61,7 @@ class MetadataLane:
         origin: Callable[[], tuple[str, bytes]] = lambda: ("", b""),
         first_s: float = FIRST_S,
         longest_s: float,
+        has_next_peer: Callable[[], bool] = lambda: False,
         subscribe_s: float = SUBSCRIBE_S,
         suspicion: Suspicion | None = None,
         packed: bool = False,
@@ -82,6 +83,7 @@ class MetadataLane:
             on_closed=self._on_closed,
             first_s=first_s,
             longest_s=longest_s,
+            has_next_peer=has_next_peer,
         )
 
     @property

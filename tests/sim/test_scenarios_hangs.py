@@ -10,6 +10,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller.actor import ControllerShell
+from logeion.actors.controller.observer import LAST_RETRY_S
 from tests.sim.faults.hangs import DEFAULT_TIMEOUTS, LIMIT_S, hang
 from tests.sim.stage import Stage
 from tests.sim.world.system import SimSystem
@@ -38,6 +39,21 @@ def test_a_broker_without_a_vote_leaves_a_voter_that_hangs() -> None:
 def test_a_broker_without_a_vote_leaves_a_voter_whose_disk_hangs() -> None:
     stage = Stage(nodes=4, assigned=[1, 4, 2], **DEFAULT_TIMEOUTS)
     outlast(stage, "disk", subscription(stage, 4).peer.node)
+
+
+@pytest.mark.parametrize("down_s", [4.0, 5.0, 6.0])
+def test_a_broker_without_a_vote_finds_its_returned_voter_after_one_pause(down_s: float) -> None:
+    """Meanwhile it asks the other brokers, which refuse."""
+    stage = Stage(nodes=5, voters=1, assigned=[2, 3, 4], **DEFAULT_TIMEOUTS)
+    voter = stage.down(1)
+    stage.pause(down_s)
+    voter.start()
+    stage.controller()
+    began = stage.engine.time
+    for node in 2, 3, 4, 5:
+        subscription(stage, node)
+    assert stage.engine.time - began < LAST_RETRY_S + 0.2
+    stage.calm()
 
 
 def test_a_leader_whose_disk_hangs_is_replaced_and_returns_with_its_disk() -> None:
