@@ -44,7 +44,8 @@ def drawn(chance: random.Random) -> Settings:
 def require_writes(world: PopulatedWorld, node: int, restarted_early: bool = False) -> None:
     """Within ``PROOF_S``, each partition must acknowledge the record of a new producer.
 
-    ``restarted_early``: a node was restarted before the probes had shown that this one is unreachable.
+    ``restarted_early``: a node was restarted before the probes had shown that this one is unreachable, or while it
+    led a partition alone, before this one had caught up with it.
     """
     until = world.engine.time + 0.02
     producers = [world.add_producer(key, pace=0.01, until=until) for key in world.judge.truths]
@@ -97,6 +98,8 @@ class Firewalls(Faults):
 
     def _restart(self, number: int, closed: int) -> None:
         self._restarted_early |= closed not in unreachable_nodes(self.world.judge.image)
+        states = (truth.newest for truth in self.world.judge.truths.values())
+        self._restarted_early |= any(state and state.isr == [number] and state.elr == [closed] for state in states)
         self.world.note(f"host {number} restarts")
         self.world.hosts[number].stop_tree()
         self.engine.after(0.5, self.world.hosts[number].start)
