@@ -59,7 +59,7 @@ def test_a_leader_stays_until_its_port_opens_if_its_restarted_followers_have_sho
     stage.wait(lambda: stage.isr == [4])
     stage.down(1).start()
     stage.pause(2 * FOUND_S)
-    require_writes(stage, 4, restarted_early=True)
+    require_writes(stage, 4, restarted_early=[stage.key])
     stage.pause(PROOF_S + 0.1)
     assert stage.leads(4) and any(name.startswith("closed port") for name in stage.engine.excuses)
     stage.network.heal()

@@ -7,6 +7,7 @@ faults meanwhile, so that leaders give way at bad moments.
 from __future__ import annotations
 
 import random
+from collections.abc import Container
 from typing import TYPE_CHECKING
 
 from logeion.actors.metadata.reach import unreachable_nodes
@@ -17,7 +18,7 @@ from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
     from tests.sim.clients.population import PopulatedWorld
-    from tests.sim.world.cluster_judge import Truth
+    from tests.sim.world.cluster_judge import Key, Truth
 
 # Writing must go on by ``LIMIT_S``. The calm begins at ``OVER_S``.
 LIMIT_S, OVER_S = 17.0, 17.1
@@ -41,11 +42,11 @@ def drawn(chance: random.Random) -> Settings:
     )
 
 
-def require_writes(world: PopulatedWorld, node: int, restarted_early: bool = False) -> None:
+def require_writes(world: PopulatedWorld, node: int, restarted_early: Container[Key] = ()) -> None:
     """Within ``PROOF_S``, each partition must acknowledge the record of a new producer.
 
-    ``restarted_early``: a node was restarted before the probes had shown that this one is unreachable, or while it
-    led a partition alone, before this one had caught up with it.
+    ``restarted_early`` has all partitions if a node was restarted before the probes had shown that this one is
+    unreachable. It also has those whose leader was restarted before this node had caught up with it.
     """
     until = world.engine.time + 0.02
     producers = [world.add_producer(key, pace=0.01, until=until) for key in world.judge.truths]
@@ -55,7 +56,7 @@ def require_writes(world: PopulatedWorld, node: int, restarted_early: bool = Fal
             if producer.acked:
                 continue
             truth = world.judge.truths[producer.key]
-            if not (restarted_early and _has_won_the_comparison(world, truth, node)):
+            if not (truth.key in restarted_early and _has_won_the_comparison(world, truth, node)):
                 raise Violated(f"closed port: {truth.describe()} takes no records while node {node} cannot be reached")
             world.excuse("closed port: the leader stays, because the restarted replicas have shorter logs")
 
@@ -76,9 +77,8 @@ def _has_won_the_comparison(world: PopulatedWorld, truth: Truth, node: int) -> b
 class Firewalls(Faults):
     """The port of a leader's host stays closed until the calm."""
 
-    _restarted_early = False
-
     def begin(self) -> None:
+        self._restarted_early: set[Key] = set()
         world, chance, leader = self.world, self.engine.random, self.leader()
         host = world.hosts[leader.host if leader is not None else 1]
         others = [number for number in world.hosts if number != host.number]
@@ -97,9 +97,10 @@ class Firewalls(Faults):
             self.engine.at(self.until, self.heal)
 
     def _restart(self, number: int, closed: int) -> None:
-        self._restarted_early |= closed not in unreachable_nodes(self.world.judge.image)
-        states = (truth.newest for truth in self.world.judge.truths.values())
-        self._restarted_early |= any(state and state.isr == [number] and state.elr == [closed] for state in states)
+        is_unnoticed = closed not in unreachable_nodes(self.world.judge.image)
+        for key, truth in self.world.judge.truths.items():
+            if is_unnoticed or (truth.newest and (truth.newest.isr, truth.newest.elr) == ([number], [closed])):
+                self._restarted_early.add(key)
         self.world.note(f"host {number} restarts")
         self.world.hosts[number].stop_tree()
         self.engine.after(0.5, self.world.hosts[number].start)
