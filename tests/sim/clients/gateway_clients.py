@@ -285,7 +285,8 @@ class GatewaySender(GatewayClient):
                 self.world.gateway_judge.acknowledged(port, truth, batch, result.base_offset, acks)
                 heard.acknowledged(self.key, self.name, batch, result.base_offset, self.engine.time)
             elif truth is not None and self.world.settings.planned_moves:
-                self.world.moves_judge.refused(truth, batch, f"{port.other.name} with the code {result.error_code}")
+                by = f"{port.other.name} with the code {result.error_code}"
+                self.world.moves_judge.refused(truth, batch, result.error_code, by)
             on_result(port, result, answer)
 
         timeout_s = self.timeout_ms / 1000 + REQUEST_S

@@ -161,7 +161,7 @@ class World:
             self.judge = RetentionJudge(self)
         self.gateway_judge = GatewayJudge(self)
         self.power_judge = PowerJudge(self)
-        self.moves_judge = MovesJudge()
+        self.moves_judge = MovesJudge(self.settings.min_isr)
         self.voters = tuple(range(1, settings.voters + 1))
         self.hosts = {number: Host(self, number) for number in range(1, settings.nodes + 1)}
         # Where voters come and go: each host's ``cluster.voters``, and who judges that.
