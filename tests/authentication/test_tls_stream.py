@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import select
 import socket
 import ssl
 import struct
+import subprocess
+import sys
 from functools import partial
 from pathlib import Path
 
@@ -23,6 +26,17 @@ from logeion.certificates import cert_and_key_paths
 from logeion.wire.buffers import Buffer, FileRange
 from tests.actors.lanes.lane_table_world import until
 from tests.harness.secured import Secrets
+from tests.matrix.kernel import OPENSSL
+
+ASKS_FOR_KERNEL_TLS = """
+import ssl, sys
+from logeion.actors.lanes.tls import cluster_ssl_context
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection
+config = Config(cluster=ClusterSection(cert_file=sys.argv[1], key_file=sys.argv[2], ca_file=sys.argv[3]))
+ours = [cluster_ssl_context(config, dials=dials) for dials in (False, True)]
+print(*(bool(context.options & ssl.OP_ENABLE_KTLS) for context in [ssl.create_default_context(), *ours]))
+"""
 
 
 async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContext) -> list[socket.socket]:
@@ -150,3 +164,11 @@ async def test_a_reset_is_not_taken_for_the_exit_of_the_peer(files: Secrets, res
         stream.write([b"late"])
     await until(lambda: reasons)
     assert (reasons == [PEER_CLOSED]) != reset
+
+
+def test_a_node_refuses_the_kernel_tls_that_openssl_cnf_asks_for(files: Secrets, tmp_path: Path) -> None:
+    (settings := tmp_path / "openssl.cnf").write_text(OPENSSL)
+    paths = *cert_and_key_paths(files.folder, "node"), files.authority.cert_file
+    command = [sys.executable, "-c", ASKS_FOR_KERNEL_TLS, *paths]
+    said = subprocess.check_output(command, env=os.environ | {"OPENSSL_CONF": str(settings)}, text=True)
+    assert said == "True False False\n"
