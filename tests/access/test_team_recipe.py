@@ -41,7 +41,9 @@ class Node:
 
     def write_profile(self, user):
         path = self.folder / f"{user}.properties"
-        path.write_text("".join(f"{key}={value}\n" for key, value in self.make_settings(user).items()))
+        draft = path.with_suffix(".new")  # a runner may read the profile meanwhile
+        draft.write_text("".join(f"{key}={value}\n" for key, value in self.make_settings(user).items()))
+        draft.replace(path)
         return str(path)
 
     def make_settings(self, user):
